@@ -44,6 +44,9 @@ export function isQuickRead(name: EndpointName): boolean {
 /** The request header that names the peer which should run the request. */
 export const peerHeader = 'shoal-peer'
 
+/** The header with which a client can repeat a request safely (`repeated-requests.ts`). */
+export const keyHeader = 'idempotency-key'
+
 /** The path of the stream of server-sent events. */
 export const eventStreamPath = '/v1/events/stream'
 

@@ -13,7 +13,7 @@ import { volumeNamed } from '../data/state-delta.ts'
 import type { Forwarder } from '../services/remote-api/forwarder.ts'
 import type { Exports } from '../services/volume/exports.ts'
 import { fence } from '../services/volume/sharing.ts'
-import { readersOf, releaseReader } from '../state/exports/readers.ts'
+import { readerRelease, readersOf } from '../state/exports/readers.ts'
 import { refuseSecondUser } from '../state/exports/workloads.ts'
 import { findSnapshot, findVolume } from '../state/lookups.ts'
 import type { Devices } from '../ublk/devices.ts'
@@ -86,7 +86,7 @@ export class Releases {
       }
     }
     if (!isAttached && !volume.fencing.some(one => one.peer === peer.id)) return 'absent'
-    if (volume.reader !== null) await releaseReader(this.#cluster, volume)
+    if (volume.reader !== null) await this.#cluster.change(now => readerRelease(now, volume))
     else
       await fence(this.#cluster, name, {
         peer: peer.name,
@@ -152,7 +152,7 @@ export class Releases {
     const left = attachedOn(await this.#cluster.state(), self).find(one => one.id === volume.id)
     const { peer, generation } = (left && attachmentOn(left, self)) ?? {}
     if (peer !== undefined && generation === own?.generation)
-      await this.#cluster.propose({
+      await this.#cluster.change({
         type: 'detach',
         volume: volume.id,
         peer,

@@ -6,7 +6,8 @@ import type { Static, TSchema } from 'typebox'
 import { ShoalError } from '../common/errors.ts'
 import { isSnapshotName } from '../common/names.ts'
 import type { Caller, Role } from '../common/roles.ts'
-import { withExpectedId } from '../state/id-precondition.ts'
+import type { ClusterState } from '../data/state.ts'
+import { fixedNames, withFixedNames } from '../state/id-precondition.ts'
 import { findSnapshot, findVolume } from '../state/lookups.ts'
 import { audited } from './access/audit.ts'
 import { refuseChangeAtOldLevel, refuseQueryAtOldLevel } from './access/old-level.ts'
@@ -20,7 +21,8 @@ import {
   refuseSelectingLabels,
 } from './access/scope-leaks.ts'
 import { coerce } from './coerce.ts'
-import { type Endpoint, parseEndpoint } from './endpoints.ts'
+import { type Endpoint, keyHeader, parseEndpoint } from './endpoints.ts'
+import { RepeatedRequests } from './repeated-requests.ts'
 import { withBounds } from './request-bounds.ts'
 import type { Services } from './services.ts'
 
@@ -144,9 +146,10 @@ export type RouteTable = Record<string, Route<never, never, never, unknown>>
 
 /** Registers each route of `table` under its endpoint's method and path. */
 export function register(app: FastifyInstance, table: RouteTable, services: Services): void {
+  const repeated = new RepeatedRequests(services.cluster)
   for (const [name, declared] of Object.entries(table) as [string, Route][]) {
     const { method, path } = parseEndpoint(declared.endpoint)
-    const route = method !== 'GET' && acceptsIfId(name) ? withIfId(name, declared) : declared
+    const route = method !== 'GET' && acceptsIfId(name) ? withIfId(declared) : declared
     const role = route.role ?? (method === 'GET' ? 'viewer' : 'admin')
     const isChange = method !== 'GET' && !route.isReadOnly
     app.route({
@@ -192,7 +195,7 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
         const input = { services, caller, params, query, body: body ?? {}, signal: request.ended }
         try {
           const result = await (isChange
-            ? runChange(route, input, request)
+            ? runChange(route, input, request, repeated)
             : runQuery(route, input))
           return hideForeignRelatives(caller, result ?? null)
         } catch (thrown) {
@@ -214,21 +217,30 @@ const ifIdSchema = {
 }
 
 /** Adds the query parameter `if_id` to a route that changes a volume or a snapshot. */
-function withIfId(operation: string, route: Route): Route {
+function withIfId(route: Route): Route {
   const declared = (route.query as { properties?: object } | undefined)?.properties
   const query = { ...route.query, type: 'object', properties: { ...declared, if_id: ifIdSchema } }
-  const run = (input: AnyInput) => {
-    const { if_id: id } = input.query as { if_id?: number }
-    if (id === undefined) return route.run(input)
-    const name = subjectsOf(operation, input as NamingRequest)[0]!
-    return withExpectedId(name, id, async () => {
-      // Some handlers leave the lookup to the data process.
-      const find = isSnapshotName(name) ? findSnapshot : findVolume
-      find(await input.services.cluster.state(), name)
-      return route.run(input)
-    })
+  return { ...route, query }
+}
+
+/**
+ * Runs a change in which each name of a volume or a snapshot means one object. Its first commit looks
+ * the names up again, so that it cannot act on a volume that has been renamed or deleted meanwhile.
+ */
+function runWithFixedNames(route: Route, input: AnyInput, operation: string, needsQuorum: boolean) {
+  const { if_id: id } = input.query as { if_id?: number }
+  const expected: [string, number][] =
+    id === undefined ? [] : [[subjectsOf(operation, input as NamingRequest)[0]!, id]]
+  // Some handlers leave the lookup to the data process, so it also precedes them.
+  const lookUp = (state: ClusterState) => {
+    for (const name of fixedNames()) (isSnapshotName(name) ? findSnapshot : findVolume)(state, name)
   }
-  return { ...route, query, run }
+  const run = () => route.run(input)
+  const isChecked = needsQuorum || id !== undefined
+  return withFixedNames(
+    expected,
+    isChecked ? () => input.services.cluster.provided(lookUp, run) : run,
+  )
 }
 
 function runPublic(route: Route, services: Services, { body, ip }: FastifyRequest) {
@@ -257,7 +269,12 @@ async function runQuery(route: Route, input: AnyInput): Promise<unknown> {
  * Runs a request that changes something. It first brings this peer's copy of the cluster state up
  * to date, because handlers resolve names in that copy and then act on IDs.
  */
-async function runChange(route: Route, input: AnyInput, request: FastifyRequest): Promise<unknown> {
+async function runChange(
+  route: Route,
+  input: AnyInput,
+  request: FastifyRequest,
+  repeated: RepeatedRequests,
+): Promise<unknown> {
   const needsQuorum = !route.worksWithoutCluster && !route.worksWithoutQuorum
   if (needsQuorum) {
     await input.services.cluster.catchUp()
@@ -267,7 +284,16 @@ async function runChange(route: Route, input: AnyInput, request: FastifyRequest)
   }
   if (await route.isRepeated?.(input)) return null
   const isLoggedAhead = needsQuorum && !route.onlyAdds
-  return audited(input.services, request, isLoggedAhead, () => route.run(input))
+  const key = request.headers[keyHeader]
+  const { caller, params, query, body } = input
+  const content = [route.endpoint, params, query, body]
+  const run = () =>
+    runWithFixedNames(route, input, request.routeOptions.config.operation!, needsQuorum)
+  const once =
+    needsQuorum && typeof key === 'string'
+      ? () => repeated.once({ key, caller, content }, run)
+      : run
+  return audited(input.services, request, isLoggedAhead, once)
 }
 
 /**

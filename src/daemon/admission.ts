@@ -1,19 +1,15 @@
-// The rules that every proposal of a control process passes, because the cluster state does not know
-// them: the claims of workloads on their volumes, and the limits of projects.
-import type { Admission, ClusterPort, ClusterPortInit } from '../data/cluster-port.ts'
-import { projectAdmission } from '../services/cluster/projects/admission.ts'
-import { refuseIfClaimed } from '../state/exports/workloads.ts'
+// The rules that every transaction of a control process passes, because the cluster state does not know
+// them: the references of documents, the claims of workloads on their volumes, and the limits of projects.
+// They read the state within the transaction, so they also hold against requests at other peers.
 
-/**
- * Creates the checks that each of this peer's commands must pass before it is proposed to the
- * cluster.
- */
-export function admission(cluster: ClusterPort, init: ClusterPortInit): Admission {
-  const projects = projectAdmission(cluster, init)
-  return {
-    admit: async (command, propose) => {
-      await refuseIfClaimed(command, () => cluster.state())
-      return projects.admit(command, propose)
-    },
-  }
+import type { Admission } from '../data/transaction.ts'
+import { checkProjects, isLimitedByProjects } from '../services/cluster/projects/limits.ts'
+import { refuseIfClaimed } from '../state/exports/workloads.ts'
+import { checkReferences } from '../state/references.ts'
+
+/** Checks the commands of a transaction before they are proposed to the cluster. */
+export const admission: Admission = async (state, commands) => {
+  await checkReferences(state, commands)
+  await refuseIfClaimed(commands, state)
+  if (commands.some(isLimitedByProjects)) checkProjects(await state(), { type: 'batch', commands })
 }

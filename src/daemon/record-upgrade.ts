@@ -3,12 +3,12 @@
 // alone, so any leader can continue.
 
 import type { Loop, Loops } from '../common/loop.ts'
-import { revise } from '../data/batches.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { Command } from '../data/command.ts'
-import { writeCommands, writesPerCommandMax } from '../data/documents.ts'
+import { Collection, writeCommands, writesPerCommandMax } from '../data/documents.ts'
 import { hasOldRecords, unfinishedUpgrade, upgrades } from '../data/level.ts'
 import type { ClusterState } from '../data/state.ts'
+import { turns } from '../data/transaction.ts'
 import { settleRecoveries } from '../services/failover/recovery.ts'
 import { keepActivations } from '../state/documents/activations.ts'
 import { keepsDeleted, projects } from '../state/documents/projects.ts'
@@ -35,6 +35,7 @@ const upgradeSteps: readonly UpgradeStep[] = [
   keepActivations,
   closeSchedules,
   settleRecoveries,
+  deleteGuards,
 ]
 
 /** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
@@ -49,7 +50,7 @@ export function createRecordUpgrade(cluster: ClusterPort, loops: Loops): Loop {
   const pass = async () => {
     const state = await cluster.state(stateAgeMsMax)
     if (!state.is_leader || !hasOldRecords(state)) return Infinity
-    await revise(cluster, 'upgrade', nextBatch)
+    await cluster.change(nextBatch)
     return 0
   }
   return loops.create({ task: 'convert the records of the previous level', pass, retryMs })
@@ -74,4 +75,14 @@ function completeProjects(state: ClusterState): Command[] {
       projects.write(state, project.name, { ...project, keep_deleted: keepsDeleted(project) }),
     )
   return writeCommands(writes)
+}
+
+/** The documents with which the previous level has kept simultaneous requests apart. */
+const guards = [turns, new Collection<0>('project-claim')]
+
+function deleteGuards(state: ClusterState): Command[] {
+  const writes = guards.flatMap(kind =>
+    [...kind.all(state).keys()].map(name => kind.write(state, name, undefined)),
+  )
+  return writeCommands(writes.slice(0, writesPerCommandMax))
 }

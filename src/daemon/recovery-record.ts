@@ -3,7 +3,6 @@
 // and the NVMe exports (src/services/failover/recovery.ts).
 
 import type { Loop, Loops } from '../common/loop.ts'
-import { revise } from '../data/batches.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { hasUnsettledRecovery, nextRecoveryStep } from '../services/failover/recovery.ts'
 import { hasUnrecordedRecovery, LossRecorder } from '../state/documents/accepted-loss.ts'
@@ -19,7 +18,7 @@ export function createRecoveryRecord(cluster: ClusterPort, loops: Loops): Loop {
     if (state.is_leader && hasUnrecordedRecovery(state))
       await new LossRecorder(cluster).recordRecovery()
     if (!state.is_leader || !hasUnsettledRecovery(state)) return Infinity
-    await revise(cluster, 'recovery', nextRecoveryStep)
+    await cluster.change(nextRecoveryStep)
     return 0
   }
   return loops.create({ task: 'record the recovery of the cluster', pass, retryMs })

@@ -1,4 +1,4 @@
-// The interface through which services read the cluster state, propose commands and call the local
+// The interface through which services read and change the cluster state, and call the local
 // data process. It owns a copy of the state, which it updates with deltas, and translates rejected
 // commands into errors for the operator.
 
@@ -7,18 +7,24 @@ import { type ErrorCode, ShoalError } from '../common/errors.ts'
 import type { Random } from '../common/random.ts'
 import type { DataPort } from './client.ts'
 import type { Applied, Command, Fault, Rejection, RejectionSubject } from './command.ts'
-import { levelAdvice } from './level.ts'
+import { hasTransactions, levelAdvice } from './level.ts'
 import type { TimeReport } from './protocol.ts'
 import { describeRejection } from './rejection-text.ts'
-import { reserve, unreservedOf } from './reservations.ts'
+import { withReservations } from './reservations.ts'
 import type { ClusterState } from './state.ts'
 import { applyDelta } from './state-delta.ts'
-
-/**
- * The most attempts that one command makes to reserve the space of one volume. A snapshot or
- * another command can invalidate an earlier attempt.
- */
-const plansMax = 8
+import {
+  type Admission,
+  type Decide,
+  type Decision,
+  type Ledger,
+  type ResultOf,
+  runTransaction,
+  transactionState,
+  type Write,
+  type Writes,
+  withCondition,
+} from './transaction.ts'
 
 /** Default lifetime of the cached state. An older one is fetched again even without an event. */
 const defaultMaxAgeMs = 250
@@ -27,18 +33,12 @@ const catchUpTimeoutMs = 1_000
 /** The most requests for the state in flight. After a stall, each queued event would start one. */
 const fetchesMax = 4
 
-/** Decides whether a command may be proposed, by rules that the cluster state does not enforce. */
-export interface Admission {
-  /** Returns the result of `propose`. @throws ShoalError without calling it if `command` is not allowed. */
-  admit<T>(command: Command, propose: () => Promise<T>): Promise<T>
-}
-
 /** Dependencies of a `ClusterPort`. `random` generates proposal IDs. */
 export interface ClusterPortInit {
   clock: Clock
   random: Random
-  /** Creates the admission that every proposal passes. Without one, only the cluster rejects commands. */
-  admission?: (cluster: ClusterPort, init: ClusterPortInit) => Admission
+  /** The checks that every transaction passes. Without them, only the cluster rejects commands. */
+  admission?: Admission
 }
 
 /** Cached access to the cluster state, through the local data process. */
@@ -47,7 +47,7 @@ export class ClusterPort {
   readonly data: DataPort
   readonly #clock: Clock
   readonly #random: Random
-  readonly #admission: Admission | undefined
+  readonly #ledger: Ledger
   readonly #fetches = new Set<Promise<ClusterState>>()
   /** The callers that are waiting in `until`. The next change of the cluster state wakes them. */
   readonly #waits = new Set<AbortController>()
@@ -65,7 +65,14 @@ export class ClusterPort {
     }
     this.#clock = init.clock
     this.#random = init.random
-    this.#admission = init.admission?.(this, init)
+    this.#ledger = {
+      random: init.random,
+      admission: init.admission,
+      state: () => this.#latest(defaultMaxAgeMs),
+      catchUp: () => this.catchUp(),
+      propose: command => this.#propose(command),
+      stateAfter: (read, index) => this.#stateAfter(read, index),
+    }
   }
 
   /** Drops the cached state. Call it after a `state.changed` event and after a reconnect. */
@@ -103,17 +110,22 @@ export class ClusterPort {
   }
 
   /**
-   * Returns the cluster state. Concurrent callers share one request.
+   * Returns the cluster state. Concurrent callers share one request. Within a transaction, it returns
+   * the state that the transaction reads.
    *
    * @param maxAgeMs Maximum age of a cached state that is still acceptable.
    * @throws ShoalError `unavailable` if the data process is down or this peer is in no cluster.
    */
   state(maxAgeMs: number = defaultMaxAgeMs): Promise<ClusterState> {
+    return transactionState(this.#ledger) ?? this.#latest(maxAgeMs)
+  }
+
+  #latest(maxAgeMs: number): Promise<ClusterState> {
     const cached = this.#cached
     if (cached && this.#clock.monotonicMs() - cached.readAtMs < maxAgeMs)
       return Promise.resolve(cached.state)
     if (!this.#reading && this.#fetches.size >= fetchesMax) {
-      const retry = () => this.state(maxAgeMs)
+      const retry = () => this.#latest(maxAgeMs)
       return Promise.race(this.#fetches).then(retry, retry)
     }
     this.#reading ??= this.#read(this.#generation)
@@ -158,40 +170,40 @@ export class ClusterPort {
   }
 
   /**
-   * Proposes a command and resolves after this peer has applied it. It first passes the admission,
-   * and reserves the space that the command makes thick volumes need.
+   * Changes the cluster state in a transaction, and resolves after this peer has applied it.
    *
-   * @throws ShoalError if the cluster rejects the command (see `rejectionError`) or cannot commit
-   *   it; `no_space` if a reservation does not fit; and the errors of the admission.
+   * `decide` reads the state and returns the writes, or the writes with a reply. If something that it
+   * has read changes before the commit, it runs again. Writes that depend on nothing that the state
+   * machine does not check, such as an event, are passed without a function.
+   *
+   * The writes pass the admission, and the space that they make thick volumes need is reserved first.
+   *
+   * @returns The reply. Without one, the result of the writes, or null if there were none.
+   * @throws Whatever `decide` or the admission throws; ShoalError if the cluster rejects the writes (see
+   *   `rejectionError`) or cannot commit them; `no_space` if a reservation does not fit.
    */
-  propose(command: Command): Promise<Applied> {
-    const propose = () => this.#reserveAndCommit(command)
-    return this.#admission ? this.#admission.admit(command, propose) : propose()
-  }
-
-  async #reserveAndCommit(command: Command): Promise<Applied> {
-    const plans = new Map<number, number>()
-    for (;;) {
-      try {
-        return (await this.commit(command)).applied
-      } catch (thrown) {
-        const unreserved = unreservedOf(thrown)
-        const count = unreserved ? (plans.get(unreserved.volume) ?? 0) : plansMax
-        if (!unreserved || count === plansMax) return this.#withdraw(plans.keys(), thrown)
-        plans.set(unreserved.volume, count + 1)
-        const init = { clock: this.#clock, admission: this.#admission }
-        await reserve(this, init, unreserved).catch(
-          error => unreservedOf(error) ?? this.#withdraw(plans.keys(), error),
-        )
-      }
-    }
+  change<R extends Writes | Decision<unknown>>(decide: Decide<R>): Promise<ResultOf<R>>
+  change(command: Command): Promise<Applied>
+  change(writes: Writes): Promise<Applied | null>
+  change(decide: Writes | Decide<Writes | Decision<unknown>>): Promise<unknown> {
+    const transaction = (writes = decide) => runTransaction(this.#ledger, writes)
+    return withReservations({ cluster: this, clock: this.#clock, transaction })
   }
 
   /**
-   * Proposes a command without the checks and reservations of `propose`, and returns its outcome
-   * and its index in the log.
+   * Runs an operation that must do slow work, such as a call to a bucket, between its checks and its
+   * change. `check` runs first, and again within the first transaction that `work` commits.
+   * That transaction also makes the write of `options`.
    */
-  async commit(command: Command): Promise<{ applied: Applied; index: number }> {
+  provided<C, T>(
+    check: Decide<C>,
+    work: (checked: C) => Promise<T>,
+    options?: { writes: Decide<Write> },
+  ): Promise<T> {
+    return withCondition(this.#ledger, check, work, options)
+  }
+
+  async #propose(command: Command): Promise<{ applied: Applied; index: number }> {
     const { outcome, index } = await this.data.request('propose', {
       command,
       proposal_id: this.#random.hex(16),
@@ -201,14 +213,12 @@ export class ClusterPort {
     return { applied: outcome.applied, index }
   }
 
-  /**
-   * Releases the space that was reserved for a command that has failed, and rethrows the command's
-   * error. If the release fails too, the reservations expire by themselves.
-   */
-  async #withdraw(volumes: Iterable<number>, thrown: unknown): Promise<never> {
-    const withdrawal = { type: 'plan_reservation', need: null, is_confirmed: false } as const
-    for (const volume of volumes) await this.commit({ ...withdrawal, volume }).catch(() => null)
-    throw thrown
+  /** If the data process does not know the changes of `index` alone, the result has later ones too. */
+  async #stateAfter(read: ClusterState, index: number): Promise<ClusterState> {
+    if (!hasTransactions(read)) return this.#latest(0)
+    const found = await this.data.request('state.get', { known: read.tag, at: index })
+    if ('unchanged' in found) return read
+    return 'changes' in found ? applyDelta(read, found, { keepsBase: true }) : found
   }
 
   #withNames(rejection: Rejection): Rejection {
@@ -250,7 +260,9 @@ export class ClusterPort {
 
   async #fetch(): Promise<ClusterState> {
     const last = this.#last
-    const found = await this.data.request('state.get', last ? { known: last.tag } : {})
+    // A data process of the previous release refuses the parameter.
+    const form = last && hasTransactions(last) ? { is_short: true } : {}
+    const found = await this.data.request('state.get', last ? { known: last.tag, ...form } : {})
     const state =
       'unchanged' in found ? last! : 'changes' in found ? applyDelta(last!, found) : found
     this.#last = state
@@ -291,6 +303,17 @@ const errorCodes: Record<Rejection['code'], ErrorCode> = {
   quota: 'no_space',
   reserved: 'busy',
   unreserved: 'conflict',
+}
+
+/** The faults that a service also checks for. Both must report them with the same code. */
+const faultCodes: Partial<Record<Fault, ErrorCode>> = {
+  converting: 'busy',
+  internal: 'internal',
+  iscsi_target: 'busy',
+  not_recycled: 'not_found',
+  protected: 'refused',
+  recycled: 'not_found',
+  service: 'busy',
 }
 
 const rejectionHints: Partial<Record<Rejection['code'], string>> = {
@@ -341,8 +364,8 @@ const faultHints: Partial<Record<Fault, string>> = {
 
 /** Converts a rejected command into an error with a next step. `data` holds the rejection. */
 export function rejectionError(rejection: Rejection): ShoalError {
-  const isInternal = rejection.code === 'invalid' && rejection.fault === 'internal'
-  const code = isInternal ? 'internal' : (errorCodes[rejection.code] ?? 'conflict')
+  const ofFault = rejection.code === 'invalid' ? faultCodes[rejection.fault] : undefined
+  const code = ofFault ?? errorCodes[rejection.code] ?? 'conflict'
   return new ShoalError(code, rejection.message, {
     why: 'the cluster rejected the command; nothing was changed',
     next: hintOf(rejection) ?? null,

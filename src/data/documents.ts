@@ -1,16 +1,23 @@
 // Typed records in the cluster state that only control processes read (docs/internals/cluster-state.md). A
 // feature declares a `Collection`, and keeps the rules of its records beside their users. Each write is a
 // compare-and-set.
-import { ShoalError } from '../common/errors.ts'
-import type { ClusterPort } from './cluster-port.ts'
-import type { Command, DocumentWrite } from './command.ts'
-import type { ClusterState, DocumentRecord } from './state.ts'
 
-/** The most attempts that `transact` makes if another peer keeps changing one of its documents. */
-const attemptsMax = 10
+import type { Command, DocumentWrite } from './command.ts'
+import { changedCopy, rowsOf, withPart } from './read-tracking.ts'
+import type { Reference } from './references.ts'
+import type { ClusterState, DocumentRecord } from './state.ts'
 
 /** The number of documents that a loop writes with one command. */
 export const writesPerCommandMax = 64
+
+/** Returns what a document depends on. */
+type References<T> = (value: T, name: string, state: ClusterState) => Reference[]
+
+/** The collections that declare references, by the prefix of their keys. */
+const referring = new Map<
+  string,
+  { collection: Collection<unknown>; references: References<never> }
+>()
 
 /**
  * The documents of one kind, by name. A value is JSON of at most 64 KiB, and every role can read it.
@@ -22,14 +29,22 @@ export class Collection<T> {
   /**
    * Declares a collection of documents in the cluster state.
    * @param kind The permanent name of the collection, such as `schedule`.
+   * @param references What each document depends on. No transaction can then delete any of that.
    */
-  constructor(kind: string) {
+  constructor(kind: string, references?: References<T>) {
     this.#prefix = `${kind}/`
+    if (references)
+      referring.set(this.#prefix, { collection: this as Collection<unknown>, references })
+  }
+
+  /** Returns the name in the key of a document, or undefined if that is of another collection. */
+  nameIn(key: string): string | undefined {
+    return key.startsWith(this.#prefix) ? key.slice(this.#prefix.length) : undefined
   }
 
   /** Returns all values by name, in the order of their names. */
   all(state: ClusterState): Map<string, T> {
-    const own = state.documents.filter(({ key }) => key.startsWith(this.#prefix))
+    const own = this.source(state).filter(({ key }) => key.startsWith(this.#prefix))
     return new Map(own.map(({ key, body }) => [key.slice(this.#prefix.length), JSON.parse(body)]))
   }
 
@@ -39,16 +54,16 @@ export class Collection<T> {
     return found && JSON.parse(found.body)
   }
 
-  /** Returns the values that were last written before that of `name`, or all if there is none. */
-  writtenBefore(state: ClusterState, name: string): T[] {
-    const limit = this.#find(state, name)?.version ?? Infinity
-    return state.documents
-      .filter(({ key, version }) => key.startsWith(this.#prefix) && version < limit)
-      .map(({ body }) => JSON.parse(body))
+  /**
+   * Returns the list that holds the documents, as the key of a cache for something that is derived from
+   * `all`. It is replaced when a document changes.
+   */
+  source(state: ClusterState): DocumentRecord[] {
+    return rowsOf(state.documents, `documents/${this.#prefix}`)
   }
 
   /**
-   * Returns the write for `transact` that replaces the document as `state` has it, or deletes it if
+   * Returns the write that replaces the document as `state` has it, or deletes it if
    * `value` is undefined. A document with a `volume` ID is deleted when that volume has been purged.
    */
   write(state: ClusterState, name: string, value: T | undefined, volume?: number): DocumentWrite {
@@ -76,23 +91,20 @@ export class Collection<T> {
     return { type: 'write_documents', writes: [this.write(state, name, value, volume)] }
   }
 
-  /** Changes one document by `transact`. `change` returns the new value, or undefined to delete it. */
-  update(
-    cluster: ClusterPort,
+  /**
+   * Returns the transaction that changes one document. `change` returns the new value, or undefined to
+   * delete it. `volume` is as for `write`.
+   */
+  edit(
     name: string,
     change: (old: T | undefined, state: ClusterState) => T | undefined,
     volume?: number,
-  ): Promise<boolean> {
-    return transact(cluster, state => [
-      this.write(state, name, change(this.get(state, name), state), volume),
-    ])
+  ): (state: ClusterState) => DocumentWrite {
+    return state => this.write(state, name, change(this.get(state, name), state), volume)
   }
 
   #find(state: ClusterState, name: string): DocumentRecord | undefined {
-    const { documents } = state
-    if (indexes.get(documents)?.size !== documents.length)
-      indexes.set(documents, new Map(documents.map(one => [one.key, one])))
-    return indexes.get(documents)!.get(this.#prefix + name)
+    return findDocument(state, this.#prefix + name)
   }
 }
 
@@ -102,29 +114,37 @@ export class Collection<T> {
  */
 const indexes = new WeakMap<DocumentRecord[], Map<string, DocumentRecord>>()
 
+function findDocument(state: ClusterState, key: string): DocumentRecord | undefined {
+  const documents = rowsOf(state.documents, `documents/${key}`)
+  if (indexes.get(documents)?.size !== documents.length)
+    indexes.set(documents, new Map(documents.map(one => [one.key, one])))
+  return indexes.get(documents)!.get(key)
+}
+
+/** Returns whether a write would change the content of its document. */
+export function changesDocument(state: ClusterState, { key, body }: DocumentWrite): boolean {
+  return body !== (findDocument(state, key)?.body ?? null)
+}
+
+/** Returns the references of all documents. */
+export function documentReferences(state: ClusterState): Reference[] {
+  return [...referring.values()].flatMap(({ collection, references }) =>
+    [...collection.all(state)].flatMap(([name, value]) => references(value as never, name, state)),
+  )
+}
+
 /**
- * Commits the writes that `decide` derives from the current state, all or none, and returns whether they
- * changed anything. After a concurrent change it calls `decide` again, which must have no side effects.
- *
- * @throws ShoalError `unavailable` without a leader, and whatever `decide` throws.
+ * Returns the lookup of a document's references before and after a write, or undefined if its collection
+ * declares none.
  */
-export async function transact(
-  cluster: ClusterPort,
-  decide: (state: ClusterState) => DocumentWrite[],
-): Promise<boolean> {
-  for (let attempt = 1; ; attempt++) {
-    await cluster.catchUp()
-    const state = await cluster.state()
-    const writes = decide(state)
-    const bodies = new Map(state.documents.map(({ key, body }) => [key, body]))
-    if (writes.every(({ key, body }) => body === (bodies.get(key) ?? null))) return false
-    try {
-      await cluster.propose({ type: 'write_documents', writes })
-      return true
-    } catch (thrown) {
-      const isStale = thrown instanceof ShoalError && thrown.data?.code === 'stale'
-      if (!isStale || attempt === attemptsMax) throw thrown
-    }
+export function referencesOf({ key, body }: DocumentWrite) {
+  const declared = referring.get(key.slice(0, key.indexOf('/') + 1))
+  if (!declared) return undefined
+  const name = declared.collection.nameIn(key)!
+  return (state: ClusterState) => {
+    const inBody = (text: string | null | undefined) =>
+      text ? declared.references(JSON.parse(text) as never, name, state) : []
+    return { old: inBody(findDocument(state, key)?.body), next: inBody(body) }
   }
 }
 
@@ -136,7 +156,7 @@ export function writeCommands(writes: DocumentWrite[]): Command[] {
 /** Returns `state` as it would be after `write`, for a dry run. */
 export function withDocument(state: ClusterState, write: DocumentWrite): ClusterState {
   const { key, body, volume } = write
-  const documents = state.documents.filter(one => one.key !== key)
-  if (body !== null) documents.push({ key, body, version: state.index, volume })
-  return { ...state, documents }
+  const written = body === null ? [] : [{ key, body, version: state.index, volume }]
+  const replace = (all: DocumentRecord[]) => [...all.filter(one => one.key !== key), ...written]
+  return withPart(state, 'documents', changedCopy(state.documents, replace))
 }

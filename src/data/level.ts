@@ -31,6 +31,13 @@ export function isUpgraded(state: ClusterState): boolean {
   return state.level >= state.level_newest && !hasOldRecords(state)
 }
 
+/**
+ * Returns whether the cluster checks what a transaction has read. The previous level does not.
+ */
+export function hasTransactions(state: ClusterState): boolean {
+  return state.level > lowestWorkingLevel
+}
+
 /** Returns whether the cluster has records of a level that this release only converts. */
 export function isOnlyOpened(state: ClusterState): boolean {
   const unconverted = upgrades.get(state, unfinishedUpgrade) ?? Infinity

@@ -1,19 +1,20 @@
 // Reserves the space of a thick volume before a command that needs it (docs/internals/thick-volumes.md,
-// rule T3). The cluster rejects such a command and names the need; `ClusterPort` then calls this module,
-// and repeats the command.
+// rule T3). The cluster rejects such a command and names the need; this module then reserves the space,
+// and repeats the transaction.
 import type { Clock } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import { formatSize } from '../common/units.ts'
-import type { Admission, ClusterPort } from './cluster-port.ts'
+import type { ClusterPort } from './cluster-port.ts'
 import { downDisks } from './presence.ts'
 import type { LocalDisk, StoreUsage } from './protocol.ts'
 import { type ClusterState, pgsOf, type SpaceNeed } from './state.ts'
+import type { Commit, Decide, Decision, Writes } from './transaction.ts'
 
 /**
  * The details of the rejection `unreserved`, by which the cluster says that a command first needs
  * space reserved for a thick volume.
  */
-export interface Unreserved {
+interface Unreserved {
   volume: number
   need: SpaceNeed
 }
@@ -21,12 +22,51 @@ export interface Unreserved {
 /** How long the stores may take to confirm that they have reserved the space. */
 const confirmTimeoutMs = 10_000
 const pollMs = 50
+/**
+ * The most attempts that one transaction makes to reserve the space of one volume. A snapshot or
+ * another command can invalidate an earlier attempt.
+ */
+const plansMax = 8
+
+interface Reserving {
+  cluster: ClusterPort
+  clock: Clock
+  /** Runs the transaction that may need space, or another one that reserves none. */
+  transaction: (other?: Writes | Decide<Decision<unknown>>) => Promise<unknown>
+}
+
+/**
+ * Runs a transaction, and repeats it after reserving the space that the cluster asks for.
+ * @throws As the transaction; ShoalError `no_space` or `unavailable`, which name the disk.
+ */
+export async function withReservations(init: Reserving): Promise<unknown> {
+  const plans = new Map<number, number>()
+  try {
+    for (;;) {
+      try {
+        return await init.transaction()
+      } catch (thrown) {
+        const unreserved = unreservedOf(thrown)
+        const count = unreserved ? (plans.get(unreserved.volume) ?? 0) : plansMax
+        if (!unreserved || count === plansMax) throw thrown
+        plans.set(unreserved.volume, count + 1)
+        await reserve(init, unreserved).catch(error => unreservedOf(error) ?? Promise.reject(error))
+      }
+    }
+  } catch (thrown) {
+    // If the release fails too, the reservations expire by themselves.
+    const release = { type: 'plan_reservation', need: null, is_confirmed: false } as const
+    for (const volume of plans.keys())
+      await init.transaction({ ...release, volume }).catch(() => null)
+    throw thrown
+  }
+}
 
 /**
  * Returns the space that must be reserved if `thrown` is the rejection `unreserved`, or null for
  * any other error.
  */
-export function unreservedOf(thrown: unknown): Unreserved | null {
+function unreservedOf(thrown: unknown): Unreserved | null {
   const data = thrown instanceof ShoalError ? thrown.data : null
   return data?.code === 'unreserved' ? (data as unknown as Unreserved) : null
 }
@@ -36,16 +76,13 @@ export function unreservedOf(thrown: unknown): Unreserved | null {
  * that it has the space.
  * @throws ShoalError `no_space` or `unavailable`, which name the disk; the errors of the admission.
  */
-export async function reserve(
-  cluster: ClusterPort,
-  { clock, admission }: { clock: Clock; admission: Admission | undefined },
-  { volume, need }: Unreserved,
-) {
+async function reserve({ cluster, clock, transaction }: Reserving, { volume, need }: Unreserved) {
   const plan = { type: 'plan_reservation', volume, need } as const
-  const unconfirmed = { ...plan, is_confirmed: false }
-  const commit = () => cluster.commit(unconfirmed)
-  const { index } = await (admission ? admission.admit(unconfirmed, commit) : commit())
-  const state = await cluster.state()
+  const planning = () => ({
+    writes: { ...plan, is_confirmed: false },
+    reply: (commit: Commit) => commit,
+  })
+  const { state, index } = (await transaction(planning)) as Commit
   const name = state.volumes.find(one => one.id === volume)?.name ?? String(volume)
   const deadlineMs = clock.monotonicMs() + confirmTimeoutMs
   for (;;) {
@@ -54,7 +91,7 @@ export async function reserve(
     const silent = members.find(disk => (disks[disk]?.reservations_index ?? 0) < index)
     if (silent === undefined) {
       for (const disk of members) refuseOvercommitted(name, disk, disks[disk]!, need.replaces_top)
-      return void (await cluster.commit({ ...plan, is_confirmed: true }))
+      return void (await transaction({ ...plan, is_confirmed: true }))
     }
     if (clock.monotonicMs() > deadlineMs) throw silentDisk(name, silent)
     await new Promise<void>(resolve => clock.after(pollMs, resolve))

@@ -2,6 +2,7 @@
 // its volumes. A state is never modified: the next one shares the records that did not
 // change. `ClusterPort` applies the deltas.
 import type { StateChanges, StateDelta } from './protocol.ts'
+import { lookUp } from './read-tracking.ts'
 import {
   type ClusterState,
   isActive,
@@ -20,8 +21,10 @@ const nameIndexes = new WeakMap<readonly VolumeRecord[], NameIndex>()
 
 /** Returns the active volume with this name, if there is one. */
 export function volumeNamed({ volumes }: ClusterState, name: string): VolumeRecord | undefined {
-  const index = nameIndexes.get(volumes)
-  return index ? index.get(name) : volumes.find(one => isActive(one) && one.name === name)
+  return lookUp(volumes, `names/${name}`, rows => {
+    const index = nameIndexes.get(rows)
+    return index ? index.get(name) : rows.find(one => one.name === name && isActive(one))
+  })
 }
 
 /** Returns what becomes of a derived value when the records `before` are replaced by those `after`. */
@@ -75,11 +78,19 @@ function derive<T>(empty: T, update: Update<T>): (state: ClusterState) => T {
   }
 }
 
-/** Returns the state that results from `delta`, which must be based on the tag of `base`. */
-export function applyDelta(base: ClusterState, { status, changes }: StateDelta): ClusterState {
+/**
+ * Returns the state that results from `delta`, which must be based on the tag of `base`. With
+ * `keepsBase`, the result does not take over the index of `base`, because later deltas build on that.
+ */
+export function applyDelta(
+  base: ClusterState,
+  { status, changes }: StateDelta,
+  { keepsBase = false } = {},
+): ClusterState {
   const { index, time_ms, outline, removed_volumes: removed, event_count } = changes
-  const readers = changes.volumes.filter(one => one.reader !== null)
-  const volumes = changes.volumes.filter(one => one.reader === null)
+  const whole = withWholeTrees(base, changes)
+  const readers = whole.filter(one => one.reader !== null)
+  const volumes = whole.filter(one => one.reader === null)
   const events = changes.events.length > 0 ? base.events.concat(changes.events) : base.events
   // An outline omits this field if it is not set.
   const { preferred_zone: _, ...required } = base
@@ -91,10 +102,28 @@ export function applyDelta(base: ClusterState, { status, changes }: StateDelta):
     index,
     time_ms,
     policies: outline?.policies.map(policy => withPgs(policy, base, changes)) ?? base.policies,
-    volumes: mergeVolumes(base.volumes, volumes, removed),
+    volumes: keepsBase
+      ? merge(base.volumes, idOf, volumes, removed)
+      : mergeVolumes(base.volumes, volumes, removed),
     readers: merge(base.readers, idOf, readers, removed),
     events: events.length > event_count ? events.slice(events.length - event_count) : events,
   }
+}
+
+/** Completes the changed volumes with the snapshots and layers that a short delta omits. */
+function withWholeTrees(
+  base: ClusterState,
+  { volumes, tree_removals }: StateChanges,
+): VolumeRecord[] {
+  const removals = new Map(tree_removals)
+  return volumes.map(volume => {
+    const rows = volume.reader === null ? base.volumes : base.readers
+    const [old, removed] = [rows[lowerBound(rows, idOf, volume.id)], removals.get(volume.id)]
+    if (old?.id !== volume.id || !removed) return volume
+    const snapshots = merge(old.tree.snapshots, idOf, volume.tree.snapshots, removed.snapshots)
+    const layers = merge(old.tree.layers, idOf, volume.tree.layers, removed.layers)
+    return { ...volume, tree: { ...volume.tree, snapshots, layers } }
+  })
 }
 
 function mergeRows(base: ClusterState, changes: StateChanges) {
@@ -156,8 +185,8 @@ function mergeVolumes(known: VolumeRecord[], changed: VolumeRecord[], removed: n
   return merged
 }
 
-function idOf(volume: VolumeRecord): number {
-  return volume.id
+function idOf(record: { id: number }): number {
+  return record.id
 }
 
 /** Returns the list `known`, which is sorted by `keyOf`, with items replaced, added and removed. */

@@ -14,7 +14,6 @@ import { findOverlap, layersOf } from '../common/os/device-stack.ts'
 import { statDisk } from '../common/os/unresponsive.ts'
 import { shellQuote } from '../common/text/shell-quote.ts'
 import { formatSize } from '../common/units.ts'
-import { proposeAll } from '../data/batches.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { setDisk } from '../data/command.ts'
 import {
@@ -319,7 +318,7 @@ export class Disks {
     })
     const label = wanted.log === undefined ? undefined : await logLabelAt(wanted.log)
     if (label !== undefined)
-      await this.#cluster.propose({ type: 'set_disk_labels', disk: added.disk_id, labels: [label] })
+      await this.#cluster.change({ type: 'set_disk_labels', disk: added.disk_id, labels: [label] })
     this.#cluster.invalidate()
     // The disk has been added, and the peer's next check repeats this.
     await this.drives.label().catch(() => undefined)
@@ -629,11 +628,13 @@ export class Disks {
    *   holds data and the removal is not forced.
    */
   async remove(id: number, options: RemovalOptions): Promise<DiskView> {
-    const { state, disk, ids } = await this.#removable(id, options)
-    await proposeAll(
-      this.#cluster,
-      ids.map(one => setDisk(one, { state: 'out' })),
-    )
+    const { state, disk } = await this.#cluster.change(async () => {
+      const { state, disk, ids } = await this.#removable(id, options)
+      return {
+        writes: ids.map(one => setDisk(one, { state: 'out' })),
+        reply: () => ({ state, disk }),
+      }
+    })
     return diskView(this.#viewContext(state, await this.#local()), { ...disk, state: 'out' })
   }
 

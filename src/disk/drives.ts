@@ -11,7 +11,6 @@ import {
 } from '../common/drive-labels.ts'
 import { isLogLabel, logLabelOf } from '../common/log-labels.ts'
 import { type Layer, layersOf } from '../common/os/device-stack.ts'
-import { proposeAll } from '../data/batches.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { Command } from '../data/command.ts'
 import type { DiskRecord } from '../data/state.ts'
@@ -125,7 +124,7 @@ export class Drives {
     const peer = state.disks.find(disk => devices.has(disk.id))?.peer
     if (!state.reachable) return
     const own = state.disks.filter(disk => disk.peer === peer)
-    await proposeAll(this.#cluster, planDriveLabels(own, devices))
+    await this.#cluster.change(planDriveLabels(own, devices))
     if (own.some(disk => disk.labels.some(isLogLabel))) await this.#labelBesideLogs(devices)
   }
 
@@ -138,8 +137,7 @@ export class Drives {
     }
     const { disks } = await this.#cluster.state(0)
     const peer = disks.find(disk => devices.has(disk.id))?.peer
-    await proposeAll(
-      this.#cluster,
+    await this.#cluster.change(
       planLogLabels(
         disks.filter(disk => disk.peer === peer),
         beneath,

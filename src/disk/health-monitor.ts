@@ -121,7 +121,7 @@ export class DiskHealthMonitor {
     if (!found) return
     const known = (await cluster.state()).drives.find(one => one.disk === disk)
     if (known?.model === found.model && known.serial === found.serial) return
-    await cluster.propose({ type: 'set_drive', drive: { disk, ...found } })
+    await cluster.change({ type: 'set_drive', drive: { disk, ...found } })
   }
 
   /**
@@ -140,14 +140,14 @@ export class DiskHealthMonitor {
     const what = `disk ${id} (${disk.path}) on ${peerName(state, disk.peer)}`
     const message = `the drive of ${what} reports that it is failing${drains ? '; the disk is being drained' : ''}`
     log.warn({ disk: id }, message)
-    await cluster.propose({
+    await cluster.change({
       type: 'record_event',
       severity: 'warn',
       code: 'disk_failing',
       message,
       subject: `disk ${id}`,
     })
-    await cluster.propose({ type: 'mark_disk_failing', disk: id })
+    await cluster.change({ type: 'mark_disk_failing', disk: id })
     return true
   }
 }

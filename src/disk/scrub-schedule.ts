@@ -4,7 +4,6 @@ import type { Clock } from '../common/clock.ts'
 import { closedMinutes, minutesUntilOpen, parseDailyWindow } from '../common/daily-window.ts'
 import type { Loop, Loops } from '../common/loop.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
-import { transact } from '../data/documents.ts'
 import type { LocalDisk } from '../data/protocol.ts'
 import type { ClusterState } from '../data/state.ts'
 import { type DiskScrub, diskScrubs, scrubSettingsOf } from '../state/documents/scrub-records.ts'
@@ -75,7 +74,7 @@ export class ScrubSchedule {
       wait_ms: window ? 60_000 * minutesUntilOpen(window, nowMs) : 0,
     })
     const writes = (current: ClusterState) => this.#writes(current, local, nowMs)
-    if (writes(state).length > 0) await transact(this.#cluster, writes)
+    if (writes(state).length > 0) await this.#cluster.change(writes)
   }
 
   #writes(state: ClusterState, local: readonly LocalDisk[], nowMs: number) {

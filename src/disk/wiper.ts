@@ -5,7 +5,7 @@ import { ShoalError } from '../common/errors.ts'
 import type { Loop, Loops } from '../common/loop.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { DocumentWrite } from '../data/command.ts'
-import { transact, writesPerCommandMax } from '../data/documents.ts'
+import { writesPerCommandMax } from '../data/documents.ts'
 import type { ClusterState, VolumeRecord } from '../data/state.ts'
 import { type DiskWipe, type Wipe, wipeOf, wipes, wipingVolumes } from '../state/documents/wipes.ts'
 
@@ -49,7 +49,7 @@ export class DiskWiper {
     for (const { id, peer } of state.disks)
       if (peer === this.#selfId()) reports.push(...(await this.#order(state, id, wiping)))
     const writes = (current: ClusterState) => writesFor(current, reports)
-    if (wiping.length > 0 && writes(state).length > 0) await transact(this.#cluster, writes)
+    if (wiping.length > 0 && writes(state).length > 0) await this.#cluster.change(writes)
     return wiping.length > 0
   }
 

@@ -1,7 +1,6 @@
 // A label records whether the file systems on a snapshot's volume were frozen while it was taken. That is
 // certain only after the thaw, so the snapshot begins as `unconfirmed`, which its backup waits for.
 import { sleep } from '../common/clock.ts'
-import { proposeAll } from '../data/batches.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { SnapshotRecord } from '../data/state.ts'
 
@@ -47,7 +46,7 @@ export class Consistency {
         .filter(one => one.state === 'sealed' && identities.has(one.identity))
         .map(({ id: snapshot }) => ({ type: 'set_labels', volume, snapshot, changes }) as const),
     )
-    if (commands.length > 0) await proposeAll(this.#cluster, commands)
+    if (commands.length > 0) await this.#cluster.change(commands)
   }
 
   /**

@@ -54,6 +54,7 @@ const clusterKinds: Record<string, Finder> = {
   },
   'backup target': (state, name) => digestOf(named(state.sites.targets, name)?.place),
   schedule: (state, name) => digestOf(named(namedSchedules(state), name)),
+  'alert target': (state, name) => digestOf(named(state.alerts.targets, name)?.channel),
   host: (state, name) => digestOf(named(state.iscsi.hosts, name)?.initiators),
 }
 

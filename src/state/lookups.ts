@@ -2,8 +2,10 @@
 // a snapshot through a *reader*: a hidden, read-only volume record that is named `VOLUME@SNAPSHOT`.
 import { ShoalError } from '../common/errors.ts'
 import { isSnapshotName, parseSnapshotName } from '../common/names.ts'
+import { lookUp, rowsOf } from '../data/read-tracking.ts'
 import {
   type ClusterState,
+  type ExportRecord,
   isActive,
   isRecycled,
   type PolicyRecord,
@@ -118,8 +120,17 @@ export function policiesReadBy(state: ClusterState, volume: VolumeRecord): numbe
   return [...own, ...(parent ? policiesReadBy(state, parent) : [])]
 }
 
-/** Finds a volume by bisection, because a list of clones looks up the parent of each. */
+/** Finds a volume by its ID. It bisects, because a list of clones looks up the parent of each. */
 export function volumeWithId({ volumes }: ClusterState, id: number): VolumeRecord | undefined {
+  return lookUp(volumes, `volumes/${id}`, rows => bisect(rows, id))
+}
+
+/** Returns the exports of the volume or reader with this ID. */
+export function exportsOfVolume(state: ClusterState, id: number): ExportRecord[] {
+  return rowsOf(state.exports, `exports/${id}`).filter(one => one.volume === id)
+}
+
+function bisect(volumes: VolumeRecord[], id: number): VolumeRecord | undefined {
   let low = 0
   let high = volumes.length
   while (low < high) {

@@ -15,6 +15,7 @@ import {
   type VolumeRecord,
 } from '../data/state.ts'
 import { defaultVerifications } from './documents/backup-records.ts'
+import { volumeWithId } from './lookups.ts'
 
 /** The time that a job may exceed two intervals before it counts as late. */
 const graceMs = 60_000
@@ -26,15 +27,8 @@ export function memberIdentity(point: string, index: number): string {
 
 /** Returns the volume with this ID, which must exist, as that of any job does. */
 export function volumeById(state: ClusterState, id: number): VolumeRecord {
-  let index = volumeIndexes.get(state.volumes)
-  if (!index) {
-    index = new Map(state.volumes.map(one => [one.id, one]))
-    volumeIndexes.set(state.volumes, index)
-  }
-  return index.get(id) ?? state.volumes.find(one => one.id === id)!
+  return volumeWithId(state, id)!
 }
-
-const volumeIndexes = new WeakMap<VolumeRecord[], Map<number, VolumeRecord>>()
 
 /** Returns the volume's usable snapshot with this identity, if it has one. */
 export function snapshotWith(

@@ -26,18 +26,13 @@ import {
   type Via,
   type VolumeRecord,
 } from '../../src/data/state.ts'
-import { applyCommand } from './fixtures/apply-command.ts'
+import { applyCommand, partsOf } from './fixtures/apply-command.ts'
 import { addDisk, addPeer, emptyState, makeDataStatus } from './fixtures/cluster-fixture.ts'
 
 type Params = Record<string, unknown>
 type Handler = (params: Params) => unknown
 type Handlers = {
   [M in MethodName]: (params: DataMethods[M]['params']) => DataMethods[M]['result']
-}
-
-/** Omits the compare-and-set with which `revise` begins a batch. */
-function isChange(command: Command): boolean {
-  return command.type !== 'write_documents' || !command.writes[0]!.key.startsWith('revision/')
 }
 
 /** Thrown by a handler to make the double send an error reply. */
@@ -75,6 +70,8 @@ export class PretendData {
   hasKernel = false
   readonly #server: Server
   readonly #sockets = new Set<Socket>()
+  /** The state after each transaction with a reply, by its log index. */
+  readonly #replyStates = new Map<number, ClusterState>()
   #cache: LocalCache | null = null
 
   constructor() {
@@ -111,6 +108,8 @@ export class PretendData {
   /** Applies a command with the real state machine, and notifies the clients. */
   apply(command: Command): Outcome {
     const outcome = applyCommand(this.#requireState(), command)
+    if (command.type === 'batch' && command.guard?.has_reply)
+      this.#replyStates.set(this.state!.index, structuredClone(this.state!))
     this.#publish()
     return outcome
   }
@@ -186,16 +185,15 @@ export class PretendData {
     'cluster.recover_from_disks': () => {
       throw new PretendError('refused', 'none of these disks holds a backup of the cluster state')
     },
-    'state.get': () => this.#requireState(),
+    'state.get': ({ at }) =>
+      (at !== undefined && this.#replyStates.get(at)) || this.#requireState(),
     propose: ({ command }) => {
       if (command.type === 'record_requests') {
         const state = this.#requireState()
         this.reports.push(...command.requests)
         return { outcome: applyCommand(structuredClone(state), command), index: state.index }
       }
-      this.proposals.push(
-        ...(command.type === 'batch' ? command.commands.filter(isChange) : [command]),
-      )
+      this.proposals.push(...partsOf(command))
       return { outcome: this.apply(command), index: this.state!.index }
     },
     'history.list': () => [],

@@ -1,7 +1,7 @@
 // Passes an authorized request with the header `Shoal-Peer: NAME` on to that peer, and relays the
 // response. The other peer authorizes, validates and records the request again for the same caller.
 import type { FastifyInstance } from 'fastify'
-import { eventStreamPath, peerHeader } from '../endpoints.ts'
+import { eventStreamPath, keyHeader, peerHeader } from '../endpoints.ts'
 import type { Services } from '../services.ts'
 import { throwIfTokenEnded } from './request-signal.ts'
 
@@ -28,7 +28,16 @@ export function forwardRequests(app: FastifyInstance, services: Services): void 
     const body = request.body === undefined ? undefined : JSON.stringify(request.body)
     throwIfTokenEnded(request)
     const signal = request.ended
-    const response = await services.forwarder.send(peer, { method, url, body, caller, signal })
+    const key = headers[keyHeader]
+    const passed = typeof key === 'string' ? { headers: { [keyHeader]: key } } : {}
+    const response = await services.forwarder.send(peer, {
+      method,
+      url,
+      body,
+      caller,
+      signal,
+      ...passed,
+    })
     if (response === null) return
     const type = response.headers['content-type'] ?? 'application/json'
     return reply.code(response.statusCode!).type(type).send(response)

@@ -68,7 +68,7 @@ export class DiskListRepair {
     const served = new Set(local.map(disk => disk.disk_id))
     for (const disk of own) {
       if (disk.state !== 'in' || served.has(disk.id)) continue
-      await cluster.propose(setDisk(disk.id, { state: 'down' }))
+      await cluster.change(setDisk(disk.id, { state: 'down' }))
     }
   }
 
@@ -83,7 +83,7 @@ export class DiskListRepair {
       message,
       subject: `peer ${name}`,
     }
-    await cluster.propose(event)
+    await cluster.change(event)
     log.warn({ code }, message)
   }
 }

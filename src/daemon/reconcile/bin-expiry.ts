@@ -72,7 +72,7 @@ export class BinExpiry {
   }
 
   async #expire({ id, name }: RecycledVolume): Promise<void> {
-    await this.#cluster.propose({ type: 'expire_volume', volume: id })
+    await this.#cluster.change({ type: 'expire_volume', volume: id })
     this.#log.info({ volume: name }, 'purged a deleted volume whose retention has ended')
     const expiry = { actor: 'cluster', origin: '', operation: 'volume.expire' }
     const input = JSON.stringify({ name })

@@ -66,20 +66,20 @@ export class ConversionStarter {
     if (volume && isActive(volume) && !volume.conversion) {
       if (snapshotObstacle(state, volume, await cluster.nowMs())) return
       if (volume.tree.layers.length > 1) return this.#deleteSnapshots(state, volume)
-      await cluster.propose(
+      await cluster.change(
         policy === null
           ? { type: 'rekey_volume', volume: id, key: (await newKey(cluster, true)).key! }
           : { type: 'convert_volume', volume: id, policy },
       )
     }
-    await pendingConversions.update(cluster, String(id), () => undefined)
+    await cluster.change(pendingConversions.edit(String(id), () => undefined))
   }
 
   async #deleteSnapshots(state: ClusterState, volume: VolumeRecord): Promise<void> {
-    for (const command of releaseCommands(state, volume)) await this.#cluster.propose(command)
+    for (const command of releaseCommands(state, volume)) await this.#cluster.change(command)
     const snapshots = snapshotsOf(volume).map((one): [number, number] => [volume.id, one.id])
     if (snapshots.length === 0) return
-    await this.#cluster.propose({ type: 'delete_snapshots', snapshots }).catch(thrown => {
+    await this.#cluster.change({ type: 'delete_snapshots', snapshots }).catch(thrown => {
       // A job has not stopped reading yet, or a released snapshot has expired. Both change the state.
       if (!(thrown instanceof ShoalError && ['busy', 'not_found'].includes(thrown.code)))
         throw thrown

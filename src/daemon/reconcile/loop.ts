@@ -231,7 +231,7 @@ export class ReconcileLoop {
   /** Proposes one command, and returns whether it changed anything. */
   async #propose(command: Command): Promise<boolean> {
     try {
-      const results = pgResults(await this.#cluster.propose(command))
+      const results = pgResults(await this.#cluster.change(command))
       const refused = results.filter(one => one.result === 'refused').length
       this.#init.log.info({ command: command.type, groups: results.length, refused }, 'proposed')
       return refused === 0 || refused < results.length

@@ -66,7 +66,7 @@ export class SnapshotExpiry {
     if (steps !== state.clock.steps) return 0
     const startedMs = this.#clock.monotonicMs()
     const plan = planHousekeeping(state, nowMs)
-    for (const group of plan.abort) await this.#cluster.propose({ type: 'abort_snapshots', group })
+    for (const group of plan.abort) await this.#cluster.change({ type: 'abort_snapshots', group })
     for (const one of plan.expire.slice(0, volumesPerPassMax)) await this.#expire(one)
     return plan.nextMs - nowMs - (this.#clock.monotonicMs() - startedMs)
   }
@@ -74,7 +74,7 @@ export class SnapshotExpiry {
   async #expire({ volume, snapshots: ids }: Housekeeping['expire'][number]): Promise<void> {
     const snapshots = ids.map((id): [number, number] => [volume.id, id])
     try {
-      await this.#cluster.propose({ type: 'delete_snapshots', snapshots })
+      await this.#cluster.change({ type: 'delete_snapshots', snapshots })
       this.#log.info({ volume: volume.name, snapshots: ids }, 'deleted expired snapshots')
     } catch (thrown) {
       if (!isRejection(thrown)) throw thrown

@@ -42,18 +42,22 @@ export class ApplyLock {
     const own = { run, holder: caller.user ?? `token ${caller.token}`, expires_ms: nowMs + leaseMs }
     // A lease that ends too late was taken before the time was set back.
     const isValid = (one: Lease) => nowMs < one.expires_ms && one.expires_ms <= nowMs + 2 * leaseMs
-    let holder: string | null = null
-    await leases.update(this.#cluster, keyOf(caller), old => {
+    return this.#cluster.change(state => {
+      const old = leases.get(state, keyOf(caller))
       // Another run may have come and gone, so a run that has lost the lock does not get it again.
       const isFree = !renews && !(old && isValid(old))
-      holder = old?.run === run || isFree ? null : (old?.holder ?? 'another run')
-      return holder === null ? own : old
+      const holder = old?.run === run || isFree ? null : (old?.holder ?? 'another run')
+      return {
+        writes: holder === null ? leases.write(state, keyOf(caller), own) : [],
+        reply: () => holder,
+      }
     })
-    return holder
   }
 
   /** Releases the lock if `run` has it. */
   async release(caller: Caller, run: string): Promise<void> {
-    await leases.update(this.#cluster, keyOf(caller), old => (old?.run === run ? undefined : old))
+    await this.#cluster.change(
+      leases.edit(keyOf(caller), old => (old?.run === run ? undefined : old)),
+    )
   }
 }

@@ -1,10 +1,8 @@
 // Implements `shoal cluster set`. The settings of the cluster lie in several records, which one request
 // changes together or not at all.
 import { formatDailyWindow, parseDailyWindow } from '../../common/daily-window.ts'
-import { revise } from '../../data/batches.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Command, DocumentWrite } from '../../data/command.ts'
-import { writeCommands } from '../../data/documents.ts'
 import type { ClusterState, SettingsRecord } from '../../data/state.ts'
 import { scrubSettings } from '../../state/documents/scrub-records.ts'
 import { checkZone } from './membership/zones.ts'
@@ -35,15 +33,15 @@ export async function setClusterSettings(
   wanted: ClusterChanges,
 ): Promise<ClusterState> {
   const nowMs = await cluster.nowMs()
-  await revise(cluster, 'cluster', state => [
-    ...writeCommands([
+  return cluster.change(state => ({
+    writes: [
       ...(wanted.networks ? [networksWrite(state, wanted.networks)] : []),
       ...scrubWrites(state, wanted, nowMs),
-    ]),
-    ...zoneCommands(state, wanted.preferred_zone),
-    ...durationCommands(state.settings, wanted),
-  ])
-  return cluster.state()
+      ...zoneCommands(state, wanted.preferred_zone),
+      ...durationCommands(state.settings, wanted),
+    ],
+    reply: after => after.state,
+  }))
 }
 
 function scrubWrites(state: ClusterState, wanted: ClusterChanges, nowMs: number): DocumentWrite[] {

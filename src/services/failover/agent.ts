@@ -276,7 +276,7 @@ export class ServiceAgent {
       if (!report || !service) return
       if (isDeepStrictEqual(reportOf(service, report.peer), report)) {
         if (isShare(service)) await this.#hashes.share(state, service)
-      } else await isApplied(cluster.propose(reportCommand(state, service, report)))
+      } else await isApplied(cluster.change(reportCommand(state, service, report)))
     }
     await Promise.all([...this.#entries.values()].map(send))
     return this.#entries.size > 0

@@ -66,7 +66,7 @@ export class Coordinator {
       agesMs: this.#ages(services),
     })
     for (const command of commands) {
-      if (!(await isApplied(cluster.propose(command)))) break
+      if (!(await isApplied(cluster.change(command)))) break
       const isDocument = command.type === 'write_documents'
       log.info({ command: isDocument ? command.writes[0]!.key : command }, 'proposed')
     }

@@ -39,7 +39,7 @@ export class NetworkWatch {
       allServices(now).some(one => one.identity === service.identity)
         ? { ...views, [self]: view }
         : undefined
-    await networkViews.update(cluster, service.identity, change, service.volume)
+    await cluster.change(networkViews.edit(service.identity, change, service.volume))
   }
 
   /** Asks one machine after another, until one answers. */

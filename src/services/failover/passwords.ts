@@ -113,6 +113,6 @@ export class HashStore {
     const complete = (user: ShareUser) =>
       lacksCopy(user) ? withAllCopies(this.#cluster, service, user, hashes.get(user.name)!) : user
     const users = await Promise.all(usersOf(service).map(complete))
-    await isApplied(this.#cluster.propose(updateCommand(state, service, withUsers(service, users))))
+    await isApplied(this.#cluster.change(updateCommand(state, service, withUsers(service, users))))
   }
 }

@@ -22,6 +22,8 @@ export interface ForwardedRequest {
   method: string
   url: string
   body: string | undefined
+  /** The request's headers that the other peer must see. */
+  headers?: Record<string, string>
   caller: Caller
   signal: AbortSignal
 }
@@ -78,7 +80,7 @@ export class Forwarder {
       'content-type': 'application/json',
       'content-length': Buffer.byteLength(body),
     }
-    const headers = { authorization, host: peerServerName, ...content }
+    const headers = { ...forwarded.headers, authorization, host: peerServerName, ...content }
     return new Promise((resolve, reject) => {
       request({ createConnection: () => socket, method, path, headers, signal }, resolve)
         .on('error', error => reject(connectionLost(name, error)))

@@ -130,7 +130,7 @@ export class RemoteApi {
     if (state.is_leader) {
       const time = certificateTime(await cluster.time(), systemClock.nowMs())
       for (const command of await issueCertificates(state, paths, time))
-        await cluster.propose(command)
+        await cluster.change(command)
     }
     await this.#recordOwnEnd(state, self)
     return (this.#isServing() || listen === null) && this.#fault === null
@@ -147,7 +147,7 @@ export class RemoteApi {
     if (request?.addresses.length === 0 && this.#isServing()) return
     const registered = state.api_endpoints.find(one => one.peer === peer)?.request ?? null
     if (!isDeepStrictEqual(request, registered))
-      await cluster.propose({ type: 'set_api_endpoint', peer, request })
+      await cluster.change({ type: 'set_api_endpoint', peer, request })
   }
 
   /**
@@ -159,7 +159,7 @@ export class RemoteApi {
     const end =
       own && own !== issued ? new X509Certificate(own.cert).validToDate.getTime() : undefined
     if (ownCertificateEnds.get(state, `${self}`) === end) return
-    await ownCertificateEnds.update(this.#init.cluster, `${self}`, () => end)
+    await this.#init.cluster.change(ownCertificateEnds.edit(`${self}`, () => end))
   }
 
   async #serve(state: ClusterState, self: number): Promise<void> {

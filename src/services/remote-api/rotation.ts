@@ -91,7 +91,7 @@ export class AuthorityRotation {
     const time = certificateTime(await this.#cluster.time(), systemClock.nowMs())
     const endpoints = await signEndpoints(state, { seed, ca: next.ca }, state.api_endpoints, time)
     await this.#cluster
-      .propose({ type: 'switch_authority', key: next.key, resealed, endpoints })
+      .change({ type: 'switch_authority', key: next.key, resealed, endpoints })
       .catch(explainRejection)
     return this.show()
   }
@@ -102,7 +102,7 @@ export class AuthorityRotation {
    */
   async cancel(): Promise<AuthorityView> {
     const { key } = requireNext(await this.#cluster.state())
-    await this.#cluster.propose({ type: 'withdraw_authority', key }).catch(explainRejection)
+    await this.#cluster.change({ type: 'withdraw_authority', key }).catch(explainRejection)
     return this.show()
   }
 }

@@ -2,7 +2,6 @@
 // yet, so that no request waits for a quorum.
 import type { Loop, Loops } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { transact } from '../../data/documents.ts'
 import type { ApiTokenRecord, ClusterState } from '../../data/state.ts'
 import { lastUseMs, tokenUses } from '../../state/documents/token-uses.ts'
 
@@ -42,7 +41,7 @@ export class TokenUseLog {
     this.#uses = new Map()
     const writes = (state: ClusterState) => writesFor(state, uses)
     const state = await this.#cluster.state()
-    if (writes(state).length > 0) await transact(this.#cluster, writes)
+    if (writes(state).length > 0) await this.#cluster.change(writes)
   }
 }
 

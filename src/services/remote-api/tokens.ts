@@ -49,28 +49,30 @@ export class ApiTokens {
     creator: Caller | null = null,
   ): Promise<TokenView & { token: string }> {
     checkName('token', name)
-    const scope = checkScope(role, withProjectPrefix(await this.#cluster.state(), limits))
-    if ((await this.list()).some(one => one.name === name)) {
-      throw new ShoalError('exists', `token ${name} already exists`, {
-        next: `choose another name, or revoke it first: shoal token revoke ${name}`,
-      })
-    }
-    refuseIfUnscheduling(await this.#cluster.state(), { role, scope })
-    const token = `shoal_${systemRandom.hex(secretBytes)}`
-    const hash = hashOf(token)
-    await this.#cluster.propose({
-      type: 'create_api_token',
-      name,
-      hash,
-      role,
-      scope,
-      ...(await this.#lifetimeOf(ttlMs, creator)),
+    return this.#cluster.change(async state => {
+      const scope = checkScope(role, withProjectPrefix(state, limits))
+      if (state.api_tokens.some(one => one.name === name)) {
+        throw new ShoalError('exists', `token ${name} already exists`, {
+          next: `choose another name, or revoke it first: shoal token revoke ${name}`,
+        })
+      }
+      refuseIfUnscheduling(state, { role, scope })
+      const token = `shoal_${systemRandom.hex(secretBytes)}`
+      const hash = hashOf(token)
+      const lifetime = await this.#lifetimeOf(ttlMs, creator)
+      return {
+        writes: { type: 'create_api_token', name, hash, role, scope, ...lifetime },
+        reply: async ({ state }) => ({ ...(await this.#show(name, state)), token }),
+      }
     })
-    return { ...(await this.#show(name)), token }
   }
 
   async list(): Promise<TokenView[]> {
-    const [state, nowMs] = await Promise.all([this.#cluster.state(), this.#cluster.nowMs()])
+    return this.#views(await this.#cluster.state())
+  }
+
+  async #views(state: ClusterState): Promise<TokenView[]> {
+    const nowMs = await this.#cluster.nowMs()
     const projectOf = projectLookup(state)
     return state.api_tokens.map(record => ({
       name: record.name,
@@ -93,12 +95,16 @@ export class ApiTokens {
    * @throws ShoalError `not_found`; `refused` if one of those limits prevents any extension.
    */
   async renew(name: string, ttlMs: number, caller: Caller | null = null): Promise<TokenView> {
-    const before = await this.#show(name)
     const own = caller?.token ? await this.#findValid(one => isTokenOf(caller, one)) : null
     const wantedMs = (await this.#cluster.nowMs()) + ttlMs
     const expires_ms = Math.min(wantedMs, own?.record.expires_ms ?? Infinity)
-    await this.#cluster.propose({ type: 'renew_api_token', name, expires_ms })
-    const after = await this.#show(name)
+    const { before, after } = await this.#cluster.change(async state => {
+      const before = await this.#show(name, state)
+      return {
+        writes: { type: 'renew_api_token', name, expires_ms },
+        reply: async ({ state }) => ({ before, after: await this.#show(name, state) }),
+      }
+    })
     if (after.expires_at !== before.expires_at || Date.parse(after.expires_at) >= wantedMs)
       return after
     const limiting = expires_ms < wantedMs ? caller?.token : after.parent
@@ -112,11 +118,14 @@ export class ApiTokens {
    * @throws ShoalError `not_found`.
    */
   async revoke(name: string): Promise<string[]> {
-    await this.#show(name)
-    const state = await this.#cluster.state()
-    const descendants = state.api_tokens.filter(one => ancestorsOf(state, one).includes(name))
-    await this.#cluster.propose({ type: 'revoke_api_token', name })
-    return descendants.map(one => one.name)
+    return this.#cluster.change(async state => {
+      await this.#show(name, state)
+      const descendants = state.api_tokens.filter(one => ancestorsOf(state, one).includes(name))
+      return {
+        writes: { type: 'revoke_api_token', name },
+        reply: () => descendants.map(one => one.name),
+      }
+    })
   }
 
   /**
@@ -176,8 +185,8 @@ export class ApiTokens {
     return { ttl_ms: ttlMs, parent: record.hash }
   }
 
-  async #show(name: string): Promise<TokenView> {
-    const found = (await this.list()).find(one => one.name === name)
+  async #show(name: string, state: ClusterState): Promise<TokenView> {
+    const found = (await this.#views(state)).find(one => one.name === name)
     if (found) return found
     // The name is not repeated, because it may be a secret that was pasted by mistake.
     throw new ShoalError('not_found', 'no token has this name', {

@@ -1,7 +1,6 @@
 // Records that both of two voters have continued alone (docs/internals/tie-breaker.md). The data process
 // notices it only while the other peer runs, but the disks of that peer stay unusable after it was stopped.
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { transact } from '../../data/documents.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { divergedPeers, hasDiverged } from '../../state/documents/tie-break.ts'
 
@@ -17,7 +16,7 @@ const watchIntervalMs = 2_000
  */
 export async function recordDivergence(cluster: ClusterPort): Promise<number> {
   const state = await cluster.state()
-  if (state.reachable && changesOf(state).length > 0) await transact(cluster, changesOf)
+  if (state.reachable && changesOf(state).length > 0) await cluster.change(changesOf)
   return state.tie_break && state.voters.length === 1 ? watchIntervalMs : Infinity
 }
 

@@ -4,7 +4,6 @@ import { ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
 import type { PeerPaths } from '../../common/paths.ts'
 import { systemRandom } from '../../common/random.ts'
-import { transact } from '../../data/documents.ts'
 import type { ClusterState, TieBreakerRecord } from '../../data/state.ts'
 import {
   type ClaimOutcome,
@@ -91,7 +90,7 @@ export class TieBreaker {
   async #commit(breaker: TieBreakerRecord | null): Promise<void> {
     const { cluster } = this.#context
     const expected = (await cluster.state(0)).tie_break?.generation.number ?? 0
-    await cluster.propose({ type: 'set_tie_breaker', breaker, expected })
+    await cluster.change({ type: 'set_tie_breaker', breaker, expected })
   }
 
   /**
@@ -224,7 +223,7 @@ export class TieBreaker {
     const isRecorded = recorded?.id === check.id && recorded.error === check.error
     const isBrief = clock.monotonicMs() - (this.#failingSinceMs ?? -Infinity) < reportAfterMs
     if (!isRecorded && (unsafe || !isBrief) && state.reachable) {
-      await transact(cluster, current => [
+      await cluster.change(current => [
         tieBreakerChecks.write(current, `${self}`, check),
         ...[...tieBreakerChecks.all(current).keys()]
           .filter(id => !current.peers.some(peer => `${peer.id}` === id))
@@ -259,7 +258,7 @@ export class TieBreaker {
     const dueMs = clock.monotonicMs() + (error !== null || isSpent ? recheckMs : checkIntervalMs)
     this.#lastCheck = { subject, error, dueMs }
     if (isSpent && state.reachable && (await this.#isStillOpen(number)))
-      await cluster.propose({ type: 'set_tie_breaker', breaker: storage, expected: number })
+      await cluster.change({ type: 'set_tie_breaker', breaker: storage, expected: number })
   }
 
   /**
@@ -290,7 +289,7 @@ export class TieBreaker {
     const message = `the tie-breaker had lost the record of generation ${generation}, which was created again`
     const event = { severity: 'warn', code: 'tie_breaker_repaired', message } as const
     this.#context.cluster
-      .propose({ type: 'record_event', ...event, subject: 'cluster' })
+      .change({ type: 'record_event', ...event, subject: 'cluster' })
       .catch(() => undefined)
   }
 

@@ -14,7 +14,7 @@ import type { ClusterState, VolumeRecord } from '../../data/state.ts'
 import { isEncrypted } from '../../data/state.ts'
 import { volumeNamed } from '../../data/state-delta.ts'
 import { newKey } from '../../state/keys.ts'
-import { findSnapshot, findVolume, type OwnedSnapshot, parentOf } from '../../state/lookups.ts'
+import { findSnapshot, findVolume, parentOf } from '../../state/lookups.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
 import type { PresenceOf } from '../cluster/views.ts'
 import {
@@ -91,20 +91,14 @@ export class Clones {
     const marker = wanted.if_absent && { [cloneSourceLabel]: origin.key }
     const labels = checkLabels({ ...wanted.labels, ...marker })
     try {
-      for (const name of names) refuseTaken(state, checkNewVolumeName(name))
-      if (wanted.size !== undefined) {
-        const size = checkSize(wanted.size, origin.volume.block_size)
-        refuseSmaller(source, size, origin.sizeBytes)
-      }
-      const policy =
-        wanted.policy === null ? origin.volume.policy : choosePolicy(state, wanted.policy).id
-      const encrypt = wanted.encrypt || isEncrypted(origin.volume)
-      checkNewSettings(state, { name: names[0]!, policy, encrypt }, settings, caller)
-      refuseOvercommit(state, policy, names.length * (wanted.size ?? origin.sizeBytes))
+      const request = { ...wanted, labels, settings, caller }
+      const policy = checkClones(state, source, request)
       refuseFullIndex(state, policy, await readIndexUsage(this.#cluster))
-      const request = { ...wanted, labels, settings, policyId: policy }
-      if (origin.owned) return await this.#clone(origin.owned, request, false)
-      return await this.#cloneVolume(source, request, signal)
+      if (origin.owned) return await this.#clone(source, request, false)
+      return await this.#cluster.provided(
+        now => checkClones(now, source, request),
+        () => this.#cloneVolume(source, request, signal),
+      )
     } catch (thrown) {
       if (!wanted.if_absent || !isTaken(thrown)) throw thrown
       return this.#findEqual({ ...wanted, labels, settings })
@@ -117,7 +111,7 @@ export class Clones {
     const temporary = { snapshots: [name], keep_ms: temporaryMs, lock_ms: null, freeze: false }
     await snapshots.create({ ...temporary, force: true }, signal)
     try {
-      return await this.#clone(findSnapshot(await this.#cluster.state(), name), request, true)
+      return await this.#clone(name, request, true)
     } catch (thrown) {
       // If this fails too, the snapshot expires.
       await snapshots.delete([name], { force: false, dry_run: false }).catch(() => undefined)
@@ -125,27 +119,27 @@ export class Clones {
     }
   }
 
-  async #clone({ volume, snapshot }: OwnedSnapshot, request: Request, isTemporary: boolean) {
-    const { names, labels, settings, policyId: policy } = request
-    const options = {
-      size_bytes: request.size ?? null,
-      shared: request.shared ?? false,
-      flatten: countAncestors(await this.#cluster.state(), volume) >= generationsMax,
-      delete_snapshot: isTemporary,
-      ...(await newKey(this.#cluster, request.encrypt)),
-    }
-    const fields = { volume: volume.id, snapshot: snapshot.id, policy, names, labels, options }
-    const command = { type: 'clone_snapshot', ...fields } as const
-    const size_bytes = request.size ?? snapshot.size_bytes
-    const created = new Set(
-      await createVolumes(this.#cluster, { command, size_bytes, policy, settings }),
-    )
-    const state = await this.#cluster.state()
-    const clones = state.volumes.filter(one => created.has(one.id))
-    return volumeViews(state, this.#init.presenceOf, undefined, clones)
+  async #clone(source: string, request: Request, isTemporary: boolean) {
+    const { names, labels, settings } = request
+    const { state, volumes } = await createVolumes(this.#cluster, async state => {
+      const policy = checkClones(state, source, request)
+      const { volume, snapshot } = findSnapshot(state, source)
+      const options = {
+        size_bytes: request.size ?? null,
+        shared: request.shared ?? false,
+        flatten: countAncestors(state, volume) >= generationsMax,
+        delete_snapshot: isTemporary,
+        ...(await newKey(this.#cluster, request.encrypt)),
+      }
+      const fields = { volume: volume.id, snapshot: snapshot.id, policy, names, labels, options }
+      const command = { type: 'clone_snapshot', ...fields } as const
+      const size_bytes = request.size ?? snapshot.size_bytes
+      return { command, size_bytes, policy, settings }
+    })
+    return volumeViews(state, this.#init.presenceOf, undefined, volumes)
   }
 
-  async #findEqual(request: Omit<Request, 'policyId'>) {
+  async #findEqual(request: Omit<Request, 'caller'>) {
     const { names, size, policy, labels } = request
     const encrypted = request.encrypt || undefined
     const state = await this.#cluster.state()
@@ -166,7 +160,20 @@ export class Clones {
   }
 }
 
-type Request = NewClones & { labels: Labels; settings: Partial<VolumeSettings>; policyId: number }
+type Request = NewClones & { labels: Labels; settings: Partial<VolumeSettings>; caller: Caller }
+
+/** Checks that the clones can be created, and returns the ID of their policy. */
+function checkClones(state: ClusterState, source: string, request: Request): number {
+  const { names, size, settings, caller } = request
+  const { volume, sizeBytes } = describeSource(state, source)
+  for (const name of names) refuseTaken(state, checkNewVolumeName(name))
+  if (size !== undefined) refuseSmaller(source, checkSize(size, volume.block_size), sizeBytes)
+  const policy = request.policy === null ? volume.policy : choosePolicy(state, request.policy).id
+  const encrypt = request.encrypt || isEncrypted(volume)
+  checkNewSettings(state, { name: names[0]!, policy, encrypt }, settings, caller)
+  refuseOvercommit(state, policy, names.length * (size ?? sizeBytes))
+  return policy
+}
 
 function describeSource(state: ClusterState, name: string) {
   if (!isSnapshotName(name)) {

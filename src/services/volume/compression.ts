@@ -31,10 +31,12 @@ export class Compression {
    * @throws ShoalError `usage` for a thick or encrypted volume; `conflict` if compression is off.
    */
   async start(name: string): Promise<CompressionView> {
-    const volume = findVolume(await this.#cluster.state(), name)
-    checkCompressible({ compress: true, encrypt: isEncrypted(volume), thick: volume.is_thick })
-    if (!isCompressed(volume)) throw notCompressed(name)
-    await this.#cluster.propose({ type: 'pack_volume', volume: volume.id })
+    await this.#cluster.change(state => {
+      const volume = findVolume(state, name)
+      checkCompressible({ compress: true, encrypt: isEncrypted(volume), thick: volume.is_thick })
+      if (!isCompressed(volume)) throw notCompressed(name)
+      return { type: 'pack_volume', volume: volume.id }
+    })
     return this.show(name)
   }
 

@@ -21,13 +21,14 @@ import {
   type VolumeRecord,
   width,
 } from '../../data/state.ts'
+import type { Decision, Write, Writes } from '../../data/transaction.ts'
 import { cancelConversion, refuseIrreversible } from '../../state/conversion.ts'
 import {
   pendingConversionOf,
   pendingConversions,
   snapshotObstacle,
 } from '../../state/documents/pending-conversions.ts'
-import { WipeOrders, wipeOf } from '../../state/documents/wipes.ts'
+import { expectWipe, orderWipe, wipeOf } from '../../state/documents/wipes.ts'
 import { refuseIfReceiving } from '../../state/exports/transfer-exports.ts'
 import { newKey } from '../../state/keys.ts'
 import { findPolicy, findVolume } from '../../state/lookups.ts'
@@ -35,7 +36,7 @@ import { effectivePolicyState } from '../cluster/blocked-io.ts'
 import { capacityView } from '../cluster/capacity/capacity-view.ts'
 import { type DiskSpaces, movementFullRatio, roomOf } from '../cluster/capacity/disk-space.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
-import { checkProjects } from '../cluster/projects/admission.ts'
+import { checkProjects } from '../cluster/projects/limits.ts'
 import { sweepAdvice } from '../cluster/sweeps.ts'
 import { availabilityOf, type PresenceOf } from '../cluster/views.ts'
 import { sparseFactor } from './row-estimate.ts'
@@ -93,35 +94,39 @@ export class Conversions {
     policy: string,
     { dry_run: isDryRun, delete_snapshots }: ConversionOptions,
   ): Promise<ConversionView> {
-    const state = await this.#cluster.state()
-    const volume = findVolume(state, name)
-    const target = findPolicy(state, policy)
-    const running = conversionOf(volume)
-    const source = policyById(state, running?.from ?? volume.policy)
-    const view = { volume: name, from: schemeOf(source), to: schemeOf(target) }
-    const isWaiting = pendingConversionOf(state, volume)?.policy === target.id
-    if (isWaiting || (running?.to === target.id && !volume.rekey))
-      return { ...view, state: 'running', space: null }
-    const command = { type: 'convert_volume', volume: volume.id, policy: target.id } as const
-    if (volume.rekey) refuseIfConverting(state, volume)
-    if (running?.from === target.id && volume.conversion?.phase !== 'reversing') {
-      refuseIrreversible(state, volume)
-      if (isDryRun) return { ...view, state: 'planned', space: null }
-      await this.#cluster.propose(cancelConversion(volume))
-      const isDone = volume.conversion?.phase === 'draining'
-      return { ...view, state: isDone ? 'done' : 'running', space: null }
-    }
-    refuseIfConverting(state, volume)
-    if (volume.policy === target.id) return { ...view, state: 'done', space: null }
-    refuseIfReceiving(state, volume)
-    const mustWait = await this.#checkLayers(state, volume, 'policy', delete_snapshots)
-    refuseOvercommit(state, target.id, volume.size_bytes)
-    checkProjects(state, command)
-    refuseUnhealthy(state, source, target, this.#sources.presenceOf)
-    const space = await this.#checkSpace(state, volume, target)
-    if (isDryRun) return { ...view, state: 'planned', space }
-    await (mustWait ? this.#enqueue(volume, target.id) : this.#cluster.propose(command))
-    return { ...view, state: 'running', space }
+    return this.#cluster.change(async state => {
+      const volume = findVolume(state, name)
+      const target = findPolicy(state, policy)
+      const running = conversionOf(volume)
+      const source = policyById(state, running?.from ?? volume.policy)
+      const view = { volume: name, from: schemeOf(source), to: schemeOf(target) }
+      const isWaiting = pendingConversionOf(state, volume)?.policy === target.id
+      if (isWaiting || (running?.to === target.id && !volume.rekey))
+        return answer({ ...view, state: 'running', space: null })
+      const command = { type: 'convert_volume', volume: volume.id, policy: target.id } as const
+      if (volume.rekey) refuseIfConverting(state, volume)
+      if (running?.from === target.id && volume.conversion?.phase !== 'reversing') {
+        refuseIrreversible(state, volume)
+        if (isDryRun) return answer({ ...view, state: 'planned', space: null })
+
+        const isDone = volume.conversion?.phase === 'draining'
+        return answer(
+          { ...view, state: isDone ? 'done' : 'running', space: null },
+          cancelConversion(volume),
+        )
+      }
+      refuseIfConverting(state, volume)
+      if (volume.policy === target.id) return answer({ ...view, state: 'done', space: null })
+      refuseIfReceiving(state, volume)
+      const mustWait = await this.#checkLayers(state, volume, 'policy', delete_snapshots)
+      refuseOvercommit(state, target.id, volume.size_bytes)
+      checkProjects(state, command)
+      refuseUnhealthy(state, source, target, this.#sources.presenceOf)
+      const space = await this.#checkSpace(state, volume, target)
+      if (isDryRun) return answer({ ...view, state: 'planned', space })
+      const writes = mustWait ? enqueue(state, volume, target.id) : command
+      return answer({ ...view, state: 'running', space }, writes)
+    })
   }
 
   /**
@@ -133,35 +138,35 @@ export class Conversions {
     isRekey: boolean,
     { dry_run: isDryRun, delete_snapshots }: ConversionOptions,
   ): Promise<ConversionView> {
-    const state = await this.#cluster.state()
-    const volume = findVolume(state, name)
-    const policy = policyById(state, volume.policy)
-    const view = { volume: name, from: schemeOf(policy), to: schemeOf(policy) }
-    if (volume.conversion?.phase === 'reversing') refuseIfConverting(state, volume)
-    if (volume.rekey || pendingConversionOf(state, volume)?.policy === null)
-      return { ...view, state: 'running', space: null }
-    if (isEncrypted(volume) && !isRekey)
-      return { ...view, state: await this.#resumeWipe(state, volume, isDryRun), space: null }
-    const { key } = await newKey(this.#cluster, true)
-    refuseIfConverting(state, volume)
-    refuseIfReceiving(state, volume)
-    const mustWait = await this.#checkLayers(state, volume, 'key', delete_snapshots)
-    refuseUnhealthy(state, policy, policy, this.#sources.presenceOf)
-    const space = await this.#checkSpace(state, volume, policy)
-    if (isDryRun) return { ...view, state: 'planned', space }
-    await new WipeOrders(this.#cluster).expect(volume)
-    if (mustWait) await this.#enqueue(volume, null)
-    else await this.#cluster.propose({ type: 'rekey_volume', volume: volume.id, key: key! })
-    return { ...view, state: 'running', space }
-  }
-
-  /** Starts a cancelled wipe of an encrypted volume's old blocks again, and returns its state. */
-  async #resumeWipe(state: ClusterState, volume: VolumeRecord, isDryRun: boolean) {
-    const found = wipeOf(state, volume)?.state ?? 'done'
-    if (found !== 'cancelled') return found
-    if (isDryRun) return 'planned'
-    await new WipeOrders(this.#cluster).set(volume.id, 'running')
-    return 'running'
+    return this.#cluster.change(async state => {
+      const volume = findVolume(state, name)
+      const policy = policyById(state, volume.policy)
+      const view = { volume: name, from: schemeOf(policy), to: schemeOf(policy) }
+      if (volume.conversion?.phase === 'reversing') refuseIfConverting(state, volume)
+      if (volume.rekey || pendingConversionOf(state, volume)?.policy === null)
+        return answer({ ...view, state: 'running', space: null })
+      if (isEncrypted(volume) && !isRekey) {
+        const wipe = wipeOf(state, volume)?.state ?? 'done'
+        if (wipe !== 'cancelled') return answer({ ...view, state: wipe, space: null })
+        if (isDryRun) return answer({ ...view, state: 'planned', space: null })
+        return answer(
+          { ...view, state: 'running', space: null },
+          orderWipe(state, volume.id, 'running'),
+        )
+      }
+      const { key } = await newKey(this.#cluster, true)
+      refuseIfConverting(state, volume)
+      refuseIfReceiving(state, volume)
+      const mustWait = await this.#checkLayers(state, volume, 'key', delete_snapshots)
+      refuseUnhealthy(state, policy, policy, this.#sources.presenceOf)
+      const space = await this.#checkSpace(state, volume, policy)
+      if (isDryRun) return answer({ ...view, state: 'planned', space })
+      const command = { type: 'rekey_volume', volume: volume.id, key: key! } as const
+      return answer({ ...view, state: 'running', space }, [
+        expectWipe(state, volume),
+        mustWait ? enqueue(state, volume, null) : command,
+      ])
+    })
   }
 
   /** Returns whether the change has to wait until the snapshots have been deleted and merged. */
@@ -178,10 +183,6 @@ export class Conversions {
     const obstacle = snapshotObstacle(state, volume, await this.#cluster.nowMs())
     if (!obstacle) return true
     throw new ShoalError('conflict', `the snapshots of ${volume.name} cannot be deleted`, obstacle)
-  }
-
-  async #enqueue({ id }: VolumeRecord, policy: number | null): Promise<void> {
-    await pendingConversions.update(this.#cluster, String(id), () => ({ policy }), id)
   }
 
   /** Returns whether `policy` survives the loss of fewer disks, peers, racks or zones than the volume's. */
@@ -311,4 +312,13 @@ function tolerated(policy: PolicyRecord, domain: (typeof domains)[number]): numb
     policy.max_per[one] ?? (one === 'disk' || one === policy.failure_domain ? 1 : Infinity)
   const membersMax = Math.min(...domains.slice(domains.indexOf(domain)).map(limitOf))
   return Math.floor((width(policy) - dataShards(policy)) / membersMax)
+}
+
+function answer(view: ConversionView, writes: Writes = []): Decision<ConversionView> {
+  return { writes, reply: () => view }
+}
+
+/** Returns the write that makes the leader begin a conversion once the volume has a single layer. */
+function enqueue(state: ClusterState, { id }: VolumeRecord, policy: number | null): Write {
+  return pendingConversions.write(state, String(id), { policy }, id)
 }

@@ -9,7 +9,6 @@ import { ShoalError } from '../../common/errors.ts'
 import { labelsMax, serialLabel } from '../../common/labels.ts'
 import { isSnapshotName } from '../../common/names.ts'
 import { refuseUnfinishedMove } from '../../common/unfinished-moves.ts'
-import { proposeAll } from '../../data/batches.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { CreatedExport, CreateExportParams, TlsExportParams } from '../../data/protocol.ts'
 import {
@@ -194,7 +193,7 @@ export class Exports {
     })
     const ids = new Set(volumes.map(one => one.id))
     if (!request.dry_run) {
-      await proposeAll(this.#cluster, commands).catch(thrown => {
+      await this.#cluster.change(commands).catch(thrown => {
         if (!isAttachedElsewhere(thrown)) throw thrown
         throw new ShoalError(
           'busy',
@@ -224,7 +223,7 @@ export class Exports {
       reader === null && !isClientView(state) && Object.keys(labels).length < labelsMax
     if (!mayLabel || serialLabel in labels) return
     const changes = { [serialLabel]: `shoal-${id}` }
-    await this.#cluster.propose({ type: 'set_labels', volume: id, snapshot: null, changes })
+    await this.#cluster.change({ type: 'set_labels', volume: id, snapshot: null, changes })
   }
 
   /**

@@ -59,7 +59,11 @@ export class Flattens {
     const space = await this.#estimate(state, volume)
     const isNew = !volume.parent.is_flattening
     if (isNew && !force && space && space.needed > space.available) throw doesNotFit(name, space)
-    if (!isDryRun) await this.#cluster.propose({ type: 'flatten_volume', volume: volume.id })
+    if (!isDryRun)
+      await this.#cluster.change(now => ({
+        type: 'flatten_volume',
+        volume: findVolume(now, name).id,
+      }))
     return space
   }
 

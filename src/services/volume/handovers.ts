@@ -144,7 +144,7 @@ export class Handovers {
     const event = { code: 'handover_expired', subject: `volume ${id}` }
     const message = `the handover of ${name} was ended, because ${why}`
     await this.#cluster
-      .propose({ type: 'record_event', severity: 'warn', message, ...event })
+      .change({ type: 'record_event', severity: 'warn', message, ...event })
       .catch(thrown => {
         // A restricted client records no events.
         if (!(thrown instanceof ShoalError) || thrown.data?.fault !== 'restricted') throw thrown

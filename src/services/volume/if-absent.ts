@@ -60,7 +60,7 @@ export async function acceptSettings(
     const differing = firstDifference(volumeSettings, { ...own, thick }, wanted)
     if (differing) throw differentError(volume.name, differing)
   }
-  for (const { id } of unfinished) await cluster.propose(makeThick(id))
+  for (const { id } of unfinished) await cluster.change(makeThick(id))
 }
 
 /** Returns the error for an object of the requested name that differs in `field`. */

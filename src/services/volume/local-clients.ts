@@ -55,8 +55,8 @@ export class LocalClients {
     for (const [collection, clients] of lists) {
       const listed = clients.slice(0, publishedMax)
       if (isDeepStrictEqual(listed, collection.get(state, `${self}`) ?? [])) continue
-      await collection.update(this.#cluster, `${self}`, () =>
-        listed.length > 0 ? listed : undefined,
+      await this.#cluster.change(
+        collection.edit(`${self}`, () => (listed.length > 0 ? listed : undefined)),
       )
     }
   }

@@ -4,7 +4,6 @@
 import { poll } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { parseHostPort } from '../../common/host-port.ts'
-import { revise } from '../../data/batches.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { writeCommands } from '../../data/documents.ts'
 import type { GatewayStatus } from '../../data/protocol.ts'
@@ -185,7 +184,7 @@ export class NbdExports {
    */
   async #setHosts(name: string, change: Grants & { remove_hosts: string[] }): Promise<boolean> {
     let volumes: number[] = []
-    await revise(this.#cluster, `hosts of ${name}`, state => {
+    await this.#cluster.change(state => {
       const records = tlsExports(state).filter(one => exportedName(state, one) === name)
       const floating = workloadsOf(state).filter(
         ({ settings: { protocol } }) =>

@@ -17,7 +17,7 @@ import {
 } from '../../data/state.ts'
 import { volumeNamed } from '../../data/state-delta.ts'
 import { refuseIfAttached } from '../../state/exports/held-elsewhere.ts'
-import { findVolume, recycledNamed } from '../../state/lookups.ts'
+import { findVolume, recycledNamed, volumeWithId } from '../../state/lookups.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
 import type { DeletedVolumeSchema } from './schemas.ts'
 import { refuseUndeletable } from './snapshots/guards.ts'
@@ -71,23 +71,24 @@ export class RecycleBin {
     purge: boolean,
     keepSnapshots = false,
   ): Promise<DeletedVolumeView | null> {
-    const state = await this.#cluster.state()
-    const volume = findVolume(state, name)
-    refuseIfProtected(volume)
-    refuseIfAttached(state, volume)
-    const nowMs = await this.#cluster.nowMs()
-    for (const snapshot of snapshotsOf(volume))
-      refuseUndeletable(state, { volume, snapshot }, { nowMs, force: false })
-    const keeps = keepSnapshots && snapshotsOf(volume).length > 0
-    const plain = purge ? 'delete_volume' : 'recycle_volume'
-    await this.#cluster.propose({
-      type: keeps ? 'recycle_keeping_snapshots' : plain,
-      volume: volume.id,
+    const kept = await this.#cluster.change(async state => {
+      const volume = findVolume(state, name)
+      refuseIfProtected(volume)
+      refuseIfAttached(state, volume)
+      const nowMs = await this.#cluster.nowMs()
+      for (const snapshot of snapshotsOf(volume))
+        refuseUndeletable(state, { volume, snapshot }, { nowMs, force: false })
+      const keeps = keepSnapshots && snapshotsOf(volume).length > 0
+      const plain = purge ? 'delete_volume' : 'recycle_volume'
+      return {
+        writes: { type: keeps ? 'recycle_keeping_snapshots' : plain, volume: volume.id },
+        reply: ({ state }) => {
+          const kept = volumeWithId(state, volume.id)
+          return kept && isRecycled(kept) ? viewOf(state, kept, null) : null
+        },
+      }
     })
-    const after = await this.#cluster.state()
-    const kept = after.volumes.find(one => one.id === volume.id)
-    if (!kept || !isRecycled(kept)) return null
-    if (!purge) return viewOf(after, kept, null)
+    if (!kept || !purge) return kept
     await this.purge(kept.name)
     return null
   }
@@ -97,23 +98,30 @@ export class RecycleBin {
    * @throws ShoalError `exists` if that name is taken.
    */
   async restore(name: string, wanted: string | null): Promise<string> {
-    const state = await this.#cluster.state()
-    const volume = findRecycled(state, name)
-    const to = wanted === null ? volume.recycled.name : checkNewVolumeName(wanted)
-    if (volumeNamed(state, to)) throw nameTaken(`volume ${to} already exists`, volume)
-    refuseOvercommit(state, volume.policy, volume.size_bytes)
-    const labels = restoredLabels(state, volume, to)
-    await this.#cluster.propose({ type: 'restore_volume', volume: volume.id, name: to, labels })
-    return to
+    return this.#cluster.change(state => {
+      const volume = findRecycled(state, name)
+      const to = wanted === null ? volume.recycled.name : checkNewVolumeName(wanted)
+      if (volumeNamed(state, to)) throw nameTaken(`volume ${to} already exists`, volume)
+      refuseOvercommit(state, volume.policy, volume.size_bytes)
+      const labels = restoredLabels(state, volume, to)
+      return {
+        writes: { type: 'restore_volume', volume: volume.id, name: to, labels },
+        reply: () => to,
+      }
+    })
   }
 
   /** Permanently deletes a volume that is in the bin, and returns its former entry. */
   async purge(name: string): Promise<DeletedVolumeView> {
-    const state = await this.#cluster.state()
-    const volume = findRecycled(state, name)
-    const expected = volume.recycled.deleted_ms
-    await this.#cluster.propose({ type: 'purge_volume', volume: volume.id, expected })
-    return viewOf(state, volume, null)
+    return this.#cluster.change(state => {
+      const volume = findRecycled(state, name)
+      const expected = volume.recycled.deleted_ms
+
+      return {
+        writes: { type: 'purge_volume', volume: volume.id, expected },
+        reply: ({ before }) => viewOf(before, volume, null),
+      }
+    })
   }
 }
 

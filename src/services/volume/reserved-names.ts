@@ -40,7 +40,7 @@ export async function releaseName(name: string, cluster: ClusterPort): Promise<v
     })
   }
   for (const kind of new Set(holds.map(one => one.kind)))
-    await cluster.propose({ type: 'reuse_name', claim: { kind, name, owner: nobody } })
+    await cluster.change({ type: 'reuse_name', claim: { kind, name, owner: nobody } })
 }
 
 /** Warns before the cluster refuses forced deletions. Names that their volumes still have do not count. */

@@ -1,5 +1,6 @@
 // Where the cluster state keeps the settings of a volume (src/common/settings/volume.ts), who may
 // change them, and how a new volume gets them. Creations, clones and restores share this.
+
 import { checkCompressible } from '../../common/compressible.ts'
 import { defaults } from '../../common/defaults.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -7,7 +8,6 @@ import { formatLimits, limitsInForce } from '../../common/io-limits.ts'
 import { type Caller, requireRole } from '../../common/roles.ts'
 import { flagName, givenSettings } from '../../common/settings/table.ts'
 import { type VolumeSettings, volumeSettings } from '../../common/settings/volume.ts'
-import { createdId, proposeAll, proposeCreation } from '../../data/batches.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Command } from '../../data/command.ts'
 import {
@@ -17,6 +17,7 @@ import {
   policyById,
   type VolumeRecord,
 } from '../../data/state.ts'
+import { type Commit, createdId, createdIds, type Decide } from '../../data/transaction.ts'
 import { activations } from '../../state/documents/activations.ts'
 import { volumeWithId } from '../../state/lookups.ts'
 import { SettingStore } from '../../state/setting-store.ts'
@@ -156,38 +157,49 @@ export interface VolumeCreation {
   settings: Partial<VolumeSettings>
   /** Returns further commands for one new volume. */
   completion?: (id: number) => Command[]
-  /** Deletes a new thick volume whose space could not be reserved. By default, one that is in use stays. */
-  discard?: (id: number) => Promise<unknown>
 }
 
 /**
- * Creates volumes with their settings, all or none, and returns their IDs. The stores can reserve space only
- * for a volume that exists, so a thick one is created with a plan, by which `isAwaitingSpace` recognizes it.
- * @throws ShoalError `no_space` if a thick volume does not fit, and the errors of `ClusterPort.propose`.
+ * Creates volumes with their settings, all or none, and returns them with their state. The stores can
+ * reserve space only for a volume that exists, so a thick one is created with a plan, by
+ * which `isAwaitingSpace` recognizes it.
+ * @throws ShoalError `no_space` if a thick volume does not fit, and whatever `decide` throws.
  */
-export async function createVolumes(cluster: ClusterPort, creation: VolumeCreation) {
-  const { command, size_bytes, policy, discard = id => discardUnused(cluster, id) } = creation
+export async function createVolumes(
+  cluster: ClusterPort,
+  decide: Decide<VolumeCreation>,
+  discard = (id: number): Promise<unknown> => discardUnused(cluster, id),
+): Promise<{ state: ClusterState; volumes: VolumeRecord[] }> {
+  let { state, ids, isThick } = await cluster.change(async state => {
+    const creation = await decide(state)
+    const isThick = creation.settings.thick
+    const reply = ({ state, applied }: Commit) => ({ state, ids: createdIds(applied), isThick })
+    return { writes: creationWrites(state, creation), reply }
+  })
+  try {
+    for (const id of isThick ? ids : [])
+      state = await cluster.change(() => ({ writes: makeThick(id), reply: after => after.state }))
+  } catch (thrown) {
+    for (const id of ids) await discard(id)
+    throw thrown
+  }
+  return { state, volumes: ids.flatMap(id => volumeWithId(state, id) ?? []) }
+}
+
+function creationWrites(state: ClusterState, creation: VolumeCreation): Command[] {
+  const { command, size_bytes, policy } = creation
   const { thick, ...settings } = creation.settings
-  const state = await cluster.state()
   const plan = {
     type: 'plan_reservation',
     need: { size_bytes, policy, replaces_top: false },
     is_confirmed: false,
   } as const
-  const completion = (volume: number) => [
-    ...volumeStore.initialize(state, volume, settings),
-    ...(creation.completion?.(volume) ?? []),
-    ...(thick ? [{ ...plan, volume }] : []),
+  return [
+    command,
+    ...volumeStore.initialize(state, createdId, settings),
+    ...(creation.completion?.(createdId) ?? []),
+    ...(thick ? [{ ...plan, volume: createdId }] : []),
   ]
-  const ids = await proposeCreation(cluster, { command, completion })
-  if (!thick) return ids
-  try {
-    for (const id of ids) await cluster.propose(makeThick(id))
-  } catch (thrown) {
-    for (const id of ids) await discard(id)
-    throw thrown
-  }
-  return ids
 }
 
 /** Returns whether the creation of a thick volume is still running, or was interrupted. */
@@ -201,9 +213,11 @@ export function makeThick(volume: number): Command {
 }
 
 async function discardUnused(cluster: ClusterPort, volume: number): Promise<void> {
-  if (volumeWithId(await cluster.state(), volume)?.generation !== 0) return
-  await proposeAll(cluster, [
-    { type: 'set_protected', volume, protected: false },
-    { type: 'delete_volume', volume },
-  ])
+  await cluster.change(state => {
+    if (volumeWithId(state, volume)?.generation !== 0) return []
+    return [
+      { type: 'set_protected', volume, protected: false },
+      { type: 'delete_volume', volume },
+    ]
+  })
 }

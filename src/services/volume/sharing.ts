@@ -6,7 +6,7 @@ import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { attachmentOn, type ClusterState, peerName, type VolumeRecord } from '../../data/state.ts'
 import { refuseIfReceiving } from '../../state/exports/transfer-exports.ts'
-import { findVolume } from '../../state/lookups.ts'
+import { findVolume, volumeWithId } from '../../state/lookups.ts'
 import { findPeer } from '../cluster/membership/peers.ts'
 
 /** Parameters of `shoal volume fence`. */
@@ -81,29 +81,16 @@ export async function awaitFences(
 }
 
 /**
- * Ends the attachment of a volume on `peer`, and returns whether there was one. The command is
- * proposed even if none is known, because the local state is current only after a proposal has been
- * applied.
+ * Ends the attachment of a volume on `peer`, and returns whether there was one.
  */
 async function endAttachment(cluster: ClusterPort, volume: number, peer: number): Promise<boolean> {
-  for (let isCurrent = false; ; isCurrent = true) {
-    const record = (await cluster.state()).volumes.find(one => one.id === volume)
-    const generation = (record && attachmentOn(record, peer)?.generation) ?? 0
-    if (generation === 0 && isCurrent) return false
-    const reason = 'ordered'
-    try {
-      await cluster.propose({
-        type: 'fence_attachment',
-        volume,
-        generation,
-        reason,
-        head_epoch: null,
-      })
-      return true
-    } catch (thrown) {
-      if (!(thrown instanceof ShoalError) || thrown.data?.code !== 'not_attached') throw thrown
-    }
-  }
+  const applied = await cluster.change(state => {
+    const record = volumeWithId(state, volume)
+    const generation = record && attachmentOn(record, peer)?.generation
+    if (generation === undefined) return []
+    return { type: 'fence_attachment', volume, generation, reason: 'ordered', head_epoch: null }
+  })
+  return applied !== null
 }
 
 function attachedPeers(state: ClusterState, volume: VolumeRecord): string {

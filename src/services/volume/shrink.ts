@@ -66,7 +66,10 @@ export async function shrinkVolume(
       next: `make sure that it fits in ${formatExactSize(size)}, and add --force`,
     })
   }
-  await cluster.propose({ type: 'shrink_volume', volume: volume.id, size_bytes: size, generation })
+  await cluster.change(now => {
+    refuseLargerLayers(now, findVolume(now, name), size)
+    return { type: 'shrink_volume', volume: volume.id, size_bytes: size, generation }
+  })
 }
 
 /**

@@ -16,7 +16,6 @@ import { pickSettings } from '../../common/settings/table.ts'
 import { type VolumeSettings, volumeSettings } from '../../common/settings/volume.ts'
 import { countUsable } from '../../common/shards.ts'
 import { formatExactSize, formatSize } from '../../common/units.ts'
-import { revise } from '../../data/batches.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { type Command, pgResults } from '../../data/command.ts'
 import { absentDisks, type Observations } from '../../data/presence.ts'
@@ -34,13 +33,14 @@ import {
   type VolumeRecord,
 } from '../../data/state.ts'
 import { volumeNamed } from '../../data/state-delta.ts'
+import type { Commit, Writes } from '../../data/transaction.ts'
 import { LossRecorder } from '../../state/documents/accepted-loss.ts'
 import { recordRename } from '../../state/documents/former-names.ts'
 import { releaseAdvice } from '../../state/exports/held-elsewhere.ts'
 import { refuseIfReceiving } from '../../state/exports/transfer-exports.ts'
 import { newKey } from '../../state/keys.ts'
 import { explainLock } from '../../state/locks.ts'
-import { findIntactVolume, findVolume } from '../../state/lookups.ts'
+import { exportsOfVolume, findIntactVolume, findVolume, volumeWithId } from '../../state/lookups.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
 import { feasibleCopies } from '../cluster/policies/default-policy.ts'
 import type { PresenceOf } from '../cluster/views.ts'
@@ -198,17 +198,19 @@ export class Volumes {
     const { block_size, encrypt } = wanted
     const { shared = false, ...settings } = pickSettings(volumeSettings, wanted)
     const labels = checkLabels(wanted.labels ?? {})
-    const state = await this.#cluster.state()
     const size_bytes = checkSize(wanted.size, block_size)
     try {
-      refuseTaken(state, name)
-      const policy = choosePolicy(state, wanted.policy).id
-      checkNewSettings(state, { name, policy, encrypt }, settings, caller)
-      refuseOvercommit(state, policy, size_bytes)
-      const fields = { name, size_bytes, block_size, policy, labels, shared }
-      const key = await newKey(this.#cluster, encrypt)
-      const command = { type: 'create_volume', ...fields, ...key } as const
-      await createVolumes(this.#cluster, { command, size_bytes, policy, settings })
+      const { state, volumes } = await createVolumes(this.#cluster, async state => {
+        refuseTaken(state, name)
+        const policy = choosePolicy(state, wanted.policy).id
+        checkNewSettings(state, { name, policy, encrypt }, settings, caller)
+        refuseOvercommit(state, policy, size_bytes)
+        const fields = { name, size_bytes, block_size, policy, labels, shared }
+        const key = await newKey(this.#cluster, encrypt)
+        const command = { type: 'create_volume', ...fields, ...key } as const
+        return { command, size_bytes, policy, settings }
+      })
+      return volumeView(state, volumes[0]!, null, this.#presenceOf)
     } catch (thrown) {
       if (!wanted.if_absent || !isTaken(thrown)) throw thrown
       const existing = await this.#find(name)
@@ -221,8 +223,8 @@ export class Volumes {
       const isShared = expectedSharing(await this.#cluster.state(), name, shared)
       refuseDifferent(existing, { size, block_size, policy, shared: isShared, encrypted }, labels)
       await acceptSettings(this.#cluster, [name], settings)
+      return this.#find(name)
     }
-    return this.#find(name)
   }
 
   /**
@@ -235,12 +237,10 @@ export class Volumes {
     caller: Caller,
   ): Promise<VolumeView> {
     const wanted = pickSettings(volumeSettings, changes)
-    await revise(this.#cluster, `volume ${name}`, state => {
-      const volume = findVolume(state, name)
+    return this.#change(name, (volume, state) => {
       const commands = planSettings(state, volume, wanted, caller)
       return labels ? [...commands, labelCommand(volume, labels)] : commands
     })
-    return this.#find(name)
   }
 
   /** Ends a peer's use of a volume. `fence` in ./sharing.ts has the details. */
@@ -254,10 +254,7 @@ export class Volumes {
    * @throws ShoalError `usage` for an invalid label, or too many.
    */
   async setLabels(name: string, changes: LabelChanges): Promise<VolumeView> {
-    await this.#cluster.propose(
-      labelCommand(findVolume(await this.#cluster.state(), name), changes),
-    )
-    return this.#find(name)
+    return this.#change(name, volume => labelCommand(volume, changes))
   }
 
   /**
@@ -265,32 +262,26 @@ export class Volumes {
    * @throws ShoalError `bad_request` for an invalid size; `refused` if the volume would shrink.
    */
   async resize(name: string, size: number, ifSize?: number): Promise<VolumeView> {
-    const state = await this.#cluster.state()
-    const volume = findVolume(state, name)
-    if (ifSize !== undefined && ifSize !== volume.size_bytes) {
-      throw new ShoalError(
-        'conflict',
-        `${name} was resized meanwhile, to ${formatSize(volume.size_bytes)}`,
-        {
-          next: 'repeat the command, if the volume is to grow further',
-        },
-      )
-    }
-    const size_bytes = checkSize(size, volume.block_size)
-    refuseOvercommit(state, volume.policy, size_bytes - volume.size_bytes)
-    if (size_bytes < volume.size_bytes) {
-      throw new ShoalError('refused', `${name} cannot shrink to ${formatSize(size)}`, {
-        why: `its size is ${formatSize(volume.size_bytes)}, and any data beyond the new end would be lost`,
-        next: `if nothing was written there: shoal volume resize ${name} ${formatExactSize(size)} --shrink`,
-      })
-    }
-    await this.#cluster.propose({
-      type: 'resize_volume',
-      volume: volume.id,
-      size_bytes,
-      expected: volume.size_bytes,
+    return this.#change(name, (volume, state) => {
+      if (ifSize !== undefined && ifSize !== volume.size_bytes) {
+        throw new ShoalError(
+          'conflict',
+          `${name} was resized meanwhile, to ${formatSize(volume.size_bytes)}`,
+          {
+            next: 'repeat the command, if the volume is to grow further',
+          },
+        )
+      }
+      const size_bytes = checkSize(size, volume.block_size)
+      refuseOvercommit(state, volume.policy, size_bytes - volume.size_bytes)
+      if (size_bytes < volume.size_bytes) {
+        throw new ShoalError('refused', `${name} cannot shrink to ${formatSize(size)}`, {
+          why: `its size is ${formatSize(volume.size_bytes)}, and any data beyond the new end would be lost`,
+          next: `if nothing was written there: shoal volume resize ${name} ${formatExactSize(size)} --shrink`,
+        })
+      }
+      return { type: 'resize_volume', volume: volume.id, size_bytes, expected: volume.size_bytes }
     })
-    return this.#find(name)
   }
 
   /**
@@ -303,8 +294,7 @@ export class Volumes {
       await this.#cluster.state(),
       'a lock protects the name of its volume',
     )
-    await revise(this.#cluster, `volume ${name}`, state => {
-      const volume = findVolume(state, name)
+    return this.#change(name, (volume, state) => {
       refuseTaken(state, checkNewVolumeName(to))
       if (!force) refuseInUse(state, volume, to)
       return [
@@ -312,7 +302,16 @@ export class Volumes {
         ...recordRename(state, volume, to),
       ]
     }).catch(explain)
-    return this.#find(to)
+  }
+
+  /** Changes the volume that has this name, and returns it as that change has left it. */
+  #change(name: string, decide: (volume: VolumeRecord, state: ClusterState) => Writes) {
+    return this.#cluster.change(state => {
+      const volume = findVolume(state, name)
+      const reply = ({ state }: Commit) =>
+        volumeView(state, volumeWithId(state, volume.id) ?? volume, null, this.#presenceOf)
+      return { writes: decide(volume, state), reply }
+    })
   }
 
   async #find(name: string): Promise<VolumeView> {
@@ -361,7 +360,7 @@ function refuseInUse(state: ClusterState, volume: VolumeRecord, to: string): voi
       next: `unmount it, then on ${holder}: shoal detach ${name}; or, if nothing refers to it by that name: ${forceCommand}`,
     })
   }
-  const found = state.exports.find(one => one.volume === id)
+  const [found] = exportsOfVolume(state, id)
   if (!found) return
   const holder = peerName(state, found.peer)
   throw new ShoalError('busy', `${name} is exported on ${holder}`, {

@@ -5,7 +5,7 @@
 import { mutant } from '../../common/mutants.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Applied, Command, CommandOf, DocumentWrite } from '../../data/command.ts'
-import { Collection, transact, writesPerCommandMax } from '../../data/documents.ts'
+import { Collection, writesPerCommandMax } from '../../data/documents.ts'
 import { type ClusterState, isIntact, placementsOf, type VolumeRecord } from '../../data/state.ts'
 import { parentOf, policiesReadBy, volumeWithId } from '../lookups.ts'
 
@@ -53,10 +53,10 @@ export class LossRecorder {
     const affected = affectedVolumes(await cluster.state(), commands)
     for (let at = 0; at < affected.length; at += writesPerCommandMax) {
       const some = affected.slice(at, at + writesPerCommandMax)
-      await transact(cluster, state => some.flatMap(({ id }) => lossWrites(state, id)))
+      await cluster.change(state => some.flatMap(({ id }) => lossWrites(state, id)))
     }
     const outcomes = []
-    for (const command of commands) outcomes.push(await cluster.propose(command))
+    for (const command of commands) outcomes.push(await cluster.change(command))
     return outcomes
   }
 
@@ -65,10 +65,12 @@ export class LossRecorder {
    * as older. Idempotent.
    */
   async recordRecovery(): Promise<void> {
-    await recoveries.update(this.#cluster, 'last', (known, state) => {
-      if (!hasUnrecordedRecovery(state)) return known
-      return { incarnation: state.incarnation, newest_snapshot: newestSnapshotOf(state.volumes) }
-    })
+    await this.#cluster.change(
+      recoveries.edit('last', (known, state) => {
+        if (!hasUnrecordedRecovery(state)) return known
+        return { incarnation: state.incarnation, newest_snapshot: newestSnapshotOf(state.volumes) }
+      }),
+    )
   }
 }
 

@@ -21,7 +21,14 @@ export interface BackupExport {
 }
 
 /** The exported backups, by a random ID. */
-export const backupExports = new Collection<BackupExport>('backup-export')
+export const backupExports = new Collection<BackupExport>('backup-export', ({ source }) => {
+  const name = `${source.target}/${source.volume}@${source.snapshot}`
+  const holder = () => ({
+    name: `the export of ${name}`,
+    next: `unmount it, or: shoal export delete ${name}`,
+  })
+  return [{ to: { kind: 'backup target', key: source.target }, holder }]
+})
 
 /** Returns the exports of the backups in a target. */
 export function exportsFrom(state: ClusterState, target: string): BackupExport[] {

@@ -14,7 +14,7 @@ import { queuedBackupOf } from '../backup-queue.ts'
 import { readersOf } from '../exports/readers.ts'
 import { isTransferExport } from '../exports/transfer-exports.ts'
 import { isLocked } from '../locks.ts'
-import { fullName } from '../lookups.ts'
+import { exportsOfVolume, fullName, volumeWithId } from '../lookups.ts'
 import { reservedVolumes } from '../sites.ts'
 
 /**
@@ -29,7 +29,16 @@ export interface PendingConversion {
  * The changes of policy or key that wait for snapshots to be deleted, by the decimal ID of their
  * volume.
  */
-export const pendingConversions = new Collection<PendingConversion>('pending-conversion')
+export const pendingConversions = new Collection<PendingConversion>(
+  'pending-conversion',
+  ({ policy }, id, state) => {
+    const holder = () => {
+      const task = `convert-${volumeWithId(state, Number(id))?.name}`
+      return { name: `the task ${task}`, next: `shoal task cancel ${task}` }
+    }
+    return policy === null ? [] : [{ to: { kind: 'policy', key: policy }, holder }]
+  },
+)
 
 /** Returns the change that a volume waits for. Once it has started, the record no longer counts. */
 export function pendingConversionOf(
@@ -71,8 +80,7 @@ export function snapshotObstacle(
     one.expires_ms === null &&
     !bases.includes(one.identity) &&
     (queuedBackupOf(one)?.groupSize ?? 1) > 1
-  const isRead = (id: number) =>
-    state.exports.some(one => one.volume === id && isTransferExport(one))
+  const isRead = (id: number) => exportsOfVolume(state, id).some(isTransferExport)
   for (const snapshot of volume.tree.snapshots) {
     const name = fullName({ volume, snapshot })
     if (isAwaited(snapshot))

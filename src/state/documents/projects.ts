@@ -1,7 +1,9 @@
 // The records of projects: prefixes of volume names with limits (docs/internals/access.md). The limits, the
 // tokens and the selectors of schedules read them.
+
 import { ShoalError } from '../../common/errors.ts'
 import { Collection } from '../../data/documents.ts'
+import type { Referent } from '../../data/references.ts'
 import type { ClusterState } from '../../data/state.ts'
 
 /** The limits of a project. Null means that there is none. */
@@ -39,7 +41,22 @@ export interface Project extends ProjectLimits {
 }
 
 /** The projects of the cluster. The key is the project's name. */
-export const projects = new Collection<Project>('project')
+export const projects = new Collection<Project>('project', ({ name, policies, targets = [] }) => {
+  const needs = (to: Referent, next: string) => ({
+    to,
+    holder: () => ({ name: `project ${name}`, next }),
+  })
+  return [
+    ...(policies ?? []).map(key =>
+      needs({ kind: 'policy', key }, `shoal project set ${name} --policy POLICY`),
+    ),
+    // Its tokens would otherwise get a later target of this name.
+    ...targets.map(key => {
+      const others = targets.filter(one => one !== key).join(',') || 'none'
+      return needs({ kind: 'backup target', key }, `shoal project set ${name} --target ${others}`)
+    }),
+  ]
+})
 
 /** Returns whether a project's volumes keep counting towards all its limits in the recycle bin. */
 export function keepsDeleted(project: Project): boolean {

@@ -1,8 +1,9 @@
 // Which volumes still have old blocks on the disks, after they have got a new key
 // (docs/internals/encryption.md, rule K9). `DiskWiper` does the work on each peer.
-import type { ClusterPort } from '../../data/cluster-port.ts'
+
 import { Collection } from '../../data/documents.ts'
 import { type ClusterState, hasData, type VolumeRecord } from '../../data/state.ts'
+import type { Write } from '../../data/transaction.ts'
 import { volumeWithId } from '../lookups.ts'
 
 /** The wipe of the blocks that a volume had before it got `key`. One is due whenever its key is another. */
@@ -37,32 +38,26 @@ export function wipingVolumes(state: ClusterState): VolumeRecord[] {
     .filter(volume => wipeOf(state, volume)?.state === 'running')
 }
 
-/** Orders and cancels wipes. */
-export class WipeOrders {
-  readonly #cluster: ClusterPort
+/**
+ * Returns the write that makes a wipe follow the next change of the volume's key. If that change is
+ * cancelled, the key is the same, and no wipe becomes due.
+ */
+export function expectWipe(state: ClusterState, volume: VolumeRecord): Write {
+  const unchanged: Wipe = { key: keyIdOf(volume), state: 'done' }
+  return wipes.edit(`${volume.id}`, old => old ?? unchanged, volume.id)(state)
+}
 
-  constructor(cluster: ClusterPort) {
-    this.#cluster = cluster
-  }
-
-  /**
-   * Makes a wipe follow the next change of the volume's key. Call it before that change is proposed. If
-   * the change then fails or is cancelled, the key is the same, and no wipe becomes due.
-   */
-  async expect(volume: VolumeRecord): Promise<void> {
-    const unchanged: Wipe = { key: keyIdOf(volume), state: 'done' }
-    await wipes.update(this.#cluster, `${volume.id}`, old => old ?? unchanged, volume.id)
-  }
-
-  /** Cancels the wipe of a volume, or starts a cancelled one again. One that is done stays so. */
-  async set(id: number, wanted: 'running' | 'cancelled'): Promise<void> {
-    const change = (old: Wipe | undefined, state: ClusterState) => {
-      const volume = volumeWithId(state, id)
-      const wipe = volume && wipeOf(state, volume)
-      return wipe && wipe.state !== 'done' ? { ...wipe, state: wanted } : old
-    }
-    await wipes.update(this.#cluster, `${id}`, change, id)
-  }
+/** Returns the write that cancels the wipe of a volume, or starts it again. One that is done stays so. */
+export function orderWipe(
+  state: ClusterState,
+  id: number,
+  wanted: 'running' | 'cancelled',
+): Write[] {
+  const volume = volumeWithId(state, id)
+  const wipe = volume && wipeOf(state, volume)
+  return wipe && wipe.state !== 'done'
+    ? [wipes.write(state, `${id}`, { ...wipe, state: wanted }, id)]
+    : []
 }
 
 function keyIdOf({ encryption }: VolumeRecord): string | null {

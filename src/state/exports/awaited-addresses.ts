@@ -65,7 +65,9 @@ export async function retireAddress(
   const record = volumeWithId(await cluster.state(), volume)
   if (!record || record.attachments.length > 0) return
   const { generation } = record
-  await retired.update(cluster, `${volume}`, old => ({ ...old, [address]: generation }), volume)
+  await cluster.change(
+    retired.edit(`${volume}`, old => ({ ...old, [address]: generation }), volume),
+  )
   await clearAwaited(cluster, volume, address)
 }
 
@@ -121,7 +123,7 @@ export async function switchExport<T>(
   const state = await cluster.state()
   const { name, generation } = volumeWithId(state, id)!
   const noted = suspended.get(state, `${id}`)
-  const note = (value?: number) => suspended.update(cluster, `${id}`, () => value, id)
+  const note = (value?: number) => cluster.change(suspended.edit(`${id}`, () => value, id))
   if (enabled && !is_enabled && !reuse_name && (noted ?? generation) !== generation) {
     throw new ShoalError('conflict', `${name} may have changed since its export was disabled`, {
       why: 'its hosts may not have disconnected, and would overwrite newer data when they reconnect',
@@ -141,7 +143,7 @@ export async function switchExport<T>(
 export async function noteDisabledTarget(cluster: ClusterPort, volume: number): Promise<void> {
   const { incarnation } = await cluster.state()
   if (incarnation !== firstIncarnation)
-    await disabledIn.update(cluster, `${volume}`, () => incarnation, volume)
+    await cluster.change(disabledIn.edit(`${volume}`, () => incarnation, volume))
 }
 
 /**
@@ -190,5 +192,5 @@ async function setAwaited(
     const all = isAwaited ? [...others, address].sort() : others
     return all.length > 0 ? all : undefined
   }
-  await awaited.update(cluster, `${volume}`, change, volume)
+  await cluster.change(awaited.edit(`${volume}`, change, volume))
 }

@@ -1,9 +1,11 @@
 // Errors for operations that conflict with a volume's attachment. Unless a volume is shared, only
 // one peer at a time may attach or export it; these functions name that peer and tell the operator
 // how to release the volume.
+
 import { ShoalError } from '../../common/errors.ts'
 import { attachmentOn, type ClusterState, peerName, type VolumeRecord } from '../../data/state.ts'
 import { isClientView } from '../grants.ts'
+import { exportsOfVolume } from '../lookups.ts'
 import { snapshotWith, volumeById } from '../sites.ts'
 import { targetOf } from './iscsi.ts'
 import { serviceCommand, serviceOf, serviceTitle } from './services.ts'
@@ -109,7 +111,7 @@ function findHolder(state: ClusterState, volume: VolumeRecord, peer?: number): H
   if (!attachment) return null
   const holder = peerName(state, attachment.peer)
   const isDown = state.peers.some(one => one.id === attachment.peer && one.state === 'down')
-  const exports = state.exports.filter(one => one.volume === id && one.peer === attachment.peer)
+  const exports = exportsOfVolume(state, id).filter(one => one.peer === attachment.peer)
   const isTransfer = exports.length > 0 && exports.every(isTransferExport)
   const release = isTransfer ? endTransferAdvice(state, volume) : `shoal export delete ${name}`
   // A restricted client does not know the exports of other peers.

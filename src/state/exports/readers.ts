@@ -1,8 +1,10 @@
 // Opens and finds the readers through which peers attach and export snapshots. The device and export
 // services use it to treat `VOLUME@SNAPSHOT` like the name of a volume.
+
 import { ShoalError } from '../../common/errors.ts'
 import { isSnapshotName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { Command } from '../../data/command.ts'
 import {
   type ClusterState,
   isAttached,
@@ -10,9 +12,9 @@ import {
   type VolumeRecord,
 } from '../../data/state.ts'
 import { isRestricted } from '../grants.ts'
-import { findSnapshot, findVolume } from '../lookups.ts'
+import { exportsOfVolume, findSnapshot, findVolume } from '../lookups.ts'
 import { releaseAdvice } from './held-elsewhere.ts'
-import { holdName, nbdClaim } from './held-names.ts'
+import { nbdClaim } from './held-names.ts'
 
 /**
  * How often opening a snapshot is attempted. A reader ends with its last attachment or export,
@@ -78,7 +80,7 @@ async function openReader(cluster: ClusterPort, name: string, peer: number) {
   const existing = ownReader(state, name, peer)
   if (existing) return existing
   const { volume, snapshot } = findSnapshot(state, name)
-  await cluster.propose({ type: 'open_snapshot', volume: volume.id, snapshot: snapshot.id, peer })
+  await cluster.change({ type: 'open_snapshot', volume: volume.id, snapshot: snapshot.id, peer })
   return ownReader(await cluster.state(), name, peer)
 }
 
@@ -88,14 +90,16 @@ export function isStrandedReader(state: ClusterState, { reader }: VolumeRecord):
 }
 
 /** Ends the exports and the attachment of a reader. If its peer returns, its clients get EIO. */
-export async function releaseReader(cluster: ClusterPort, reader: VolumeRecord): Promise<void> {
-  const exports = (await cluster.state()).exports.filter(one => one.volume === reader.id)
-  if (exports.length > 0) await holdName(cluster, nbdClaim(reader))
-  for (const { id } of exports) await cluster.propose({ type: 'delete_export', export: id })
+export function readerRelease(state: ClusterState, reader: VolumeRecord): Command[] {
+  const commands: Command[] = exportsOfVolume(state, reader.id).map(({ id }) => ({
+    type: 'delete_export',
+    export: id,
+  }))
+  if (commands.length > 0) commands.unshift({ type: 'hold_name', claim: nbdClaim(reader) })
   const [attachment] = reader.attachments
-  if (!attachment || attachment.via === 'export') return
+  if (!attachment || attachment.via === 'export') return commands
   const { peer, generation } = attachment
-  await cluster.propose({ type: 'detach', volume: reader.id, peer, generation })
+  return [...commands, { type: 'detach', volume: reader.id, peer, generation }]
 }
 
 function ownReader(state: ClusterState, name: string, self: number | null) {

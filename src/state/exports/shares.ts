@@ -2,7 +2,6 @@
 // maintenance of its file system (docs/internals/failover.md, rules S1 to S6).
 
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { transact } from '../../data/documents.ts'
 import type { ClusterState, ShareSettings } from '../../data/state.ts'
 import {
   isShare,
@@ -77,14 +76,14 @@ export function sharesOf(state: ClusterState): Share[] {
 
 /**
  * Changes the maintenance of a share, unless the share has been deleted. `change` gets the current record.
- * @throws As `transact`.
+ * @throws As `ClusterPort.change`.
  */
 export async function updateMaintenance(
   cluster: ClusterPort,
   { identity }: Share,
   change: (old: Maintenance, share: Share) => Maintenance,
 ): Promise<void> {
-  await transact(cluster, state => {
+  await cluster.change(state => {
     const share = sharesOf(state).find(one => one.identity === identity)
     if (!share) return []
     const maintenance = change(share.maintenance ?? {}, share)

@@ -1,6 +1,7 @@
 // The temporary exports of `shoal snapshot diff`, `send` and `receive`
 // (docs/internals/formats/backup.md). Their records name the transfer as their owner, which keeps
 // them distinct from the operator's exports and lets a restarted peer undo a receive.
+
 import { ShoalError } from '../../common/errors.ts'
 import { rejectionError } from '../../data/cluster-port.ts'
 import {
@@ -9,6 +10,7 @@ import {
   peerName,
   type VolumeRecord,
 } from '../../data/state.ts'
+import { exportsOfVolume } from '../lookups.ts'
 
 /** The advice on how the operator ends the temporary export of a transfer. */
 export const transferAdvice = 'wait for the running send, receive or diff to end, or interrupt it'
@@ -29,7 +31,7 @@ export function isTransferExport({ owner }: ExportRecord): boolean {
  *   down. Taking the volume over is the only way to release it from such a peer.
  */
 export function refuseIfReceiving(state: ClusterState, volume: Pick<VolumeRecord, 'id'>): void {
-  const found = state.exports.find(one => one.volume === volume.id && isTransferExport(one))
+  const found = exportsOfVolume(state, volume.id).find(isTransferExport)
   const name = found && state.volumes.find(one => one.id === volume.id)?.name
   if (!found || !name) return
   if (state.peers.some(peer => peer.id === found.peer && peer.state === 'down')) return

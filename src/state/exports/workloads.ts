@@ -96,7 +96,22 @@ export interface Workload extends Omit<FloatingService, 'settings' | 'assigned_m
  * share's volume. By that key, the data process recognizes the devices that must stall (rule F4). It
  * also reads `settings.protocol.volumes`, to keep restricted clients away from those.
  */
-const records = new Collection<Workload>('workload')
+const records = new Collection<Workload>('workload', workload => {
+  const { name, volumes, access } = workload.settings.protocol
+  const noun = isShare(workload) ? 'share' : 'service'
+  const holder = (next: string) => () => ({ name: `the ${noun} ${name}`, next })
+  return [
+    ...volumes.map(({ id }) => ({
+      to: { kind: 'volume', key: id } as const,
+      owns: true,
+      holder: holder(`shoal ${noun} delete ${name}`),
+    })),
+    ...access.map(({ host }) => ({
+      to: { kind: 'host', key: host } as const,
+      holder: holder(`shoal export set ${volumes[0]!.name} --remove-host ${host}`),
+    })),
+  ]
+})
 const parsed = new WeakMap<ClusterState, { index: number; all: Workload[] }>()
 
 /** Returns all workloads, without the candidates that have left the cluster. */
@@ -197,12 +212,11 @@ const needs: Partial<Record<Command['type'], 'deleted' | 'disabled'>> = {
 }
 
 /**
- * Checks that a command does not conflict with a workload.
- * @throws ShoalError `busy` if `command` would take a volume or a host from its workload.
+ * Checks that commands do not conflict with a workload.
+ * @throws ShoalError `busy` if one would take a volume from its workload.
  */
-export async function refuseIfClaimed(command: Command, read: () => Promise<ClusterState>) {
-  for (const one of command.type === 'batch' ? command.commands : [command]) {
-    if (one.type === 'delete_host') refuseIfAdmitted(await read(), one.name)
+export async function refuseIfClaimed(commands: Command[], read: () => Promise<ClusterState>) {
+  for (const one of commands) {
     if (one.type === 'change_mirror' && ['demote', 'resync'].includes(one.change.step))
       refuseIfMirrorIsServed(await read(), one.key)
     const need = needs[one.type]
@@ -254,15 +268,6 @@ function refuseIfMirrorIsServed(state: ClusterState, key: string): void {
     const workload = workloadOf(state, volume)
     if (workload?.settings.is_enabled) throw claimedError(state, volume, workload, 'disabled')
   }
-}
-
-function refuseIfAdmitted(state: ClusterState, host: string): void {
-  const all = workloadsOf(state).map(one => one.settings.protocol)
-  const user = all.find(({ access }) => access.some(one => one.host === host))
-  if (!user) return
-  throw new ShoalError('busy', `host ${host} has access to the service ${user.name}`, {
-    next: `shoal export set ${user.volumes[0]!.name} --remove-host ${host}`,
-  })
 }
 
 function claimedError(

@@ -99,11 +99,6 @@ export interface Obligation {
 
 /** The snapshots, backups and mirrors that each volume is owed. The key is the volume's ID. */
 export const obligations = new Collection<Obligation>('obligation')
-/**
- * The subject of `revise` that every writer of obligations uses, so that a record which was
- * computed from an older state cannot undo a release.
- */
-export const obligationsSubject = 'obligations'
 
 /** Returns the obligations by volume ID, as they are at `nowMs`. The stored ones follow within seconds. */
 export function obligationsAt(state: ClusterState, nowMs: number): Map<number, Obligation> {

@@ -82,7 +82,23 @@ export interface ScheduleProgress {
 }
 
 /** The schedules, by `scheduleKey`. That key has the owner, so the value lacks it. */
-const schedules = new Collection<NamedSchedule>('schedule')
+const schedules = new Collection<NamedSchedule>('schedule', (schedule, key, state) => {
+  const owner = key.includes('/') ? Number(key.split('/')[1]) : undefined
+  const volume = owner === undefined ? undefined : volumeWithId(state, owner)
+  // A deleted volume keeps its documents for as long as it has clones.
+  if (owner !== undefined && !(volume && isIntact(volume))) return []
+  const holder = () => {
+    const title = titleOf(state, { ...schedule, owner })
+    return { name: `schedule ${title}`, next: `shoal schedule remove ${title}` }
+  }
+  const { target, policy, project } = schedule
+  const named = [
+    ['backup target', target],
+    ['policy name', policy],
+    ['project', project],
+  ] as const
+  return named.flatMap(([kind, key]) => (key ? [{ to: { kind, key }, holder }] : []))
+})
 
 /** The progress of the schedules that have any, by `scheduleKey`. */
 export const scheduleProgress = new Collection<ScheduleProgress>('schedule-progress')
@@ -141,8 +157,9 @@ interface ScheduleIndex {
 const indexes = new WeakMap<ClusterState['documents'], ScheduleIndex>()
 
 function indexOf(state: ClusterState): ScheduleIndex {
-  const known = indexes.get(state.documents)
-  if (known?.documentCount === state.documents.length) return known
+  const documents = schedules.source(state)
+  const known = indexes.get(documents)
+  if (known?.documentCount === documents.length) return known
   const named: NamedSchedule[] = []
   const own: NamedSchedule[] = []
   for (const [key, schedule] of schedules.all(state)) {
@@ -152,8 +169,8 @@ function indexOf(state: ClusterState): ScheduleIndex {
   }
   own.sort((one, other) => one.owner! - other.owner! || one.every_ms - other.every_ms)
   const byOwner = Map.groupBy(own, one => one.owner!)
-  const index = { documentCount: state.documents.length, named, byOwner }
-  indexes.set(state.documents, index)
+  const index = { documentCount: documents.length, named, byOwner }
+  indexes.set(documents, index)
   return index
 }
 

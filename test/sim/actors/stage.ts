@@ -1,5 +1,6 @@
 // What all actors share: the plan, their dice, the ledger of snapshots, and the means to send a request
 // and to write to a volume. A request can be done, refused, or of unknown outcome, as for a real client.
+
 import type { Reply } from '../../../src/api/contract.ts'
 import type { EndpointName } from '../../../src/api/endpoints.ts'
 import { isOutage, type ShoalError } from '../../../src/common/errors.ts'
@@ -7,6 +8,7 @@ import { isActive, type VolumeRecord } from '../../../src/data/state.ts'
 import { reservedVolumes } from '../../../src/state/sites.ts'
 import type { Dice } from '../../helpers/dice.ts'
 import { Ledger } from '../checks/ledger.ts'
+import { checkNoneDangles } from '../checks/references.ts'
 import type { Feature, Plan } from '../plan.ts'
 import { type Input, send } from '../world/api.ts'
 import { Cluster } from '../world/cluster.ts'
@@ -74,6 +76,7 @@ export class Stage {
   addCluster(name: string, servesMirrors = false): Cluster {
     const cluster = new Cluster(this.world, name, servesMirrors)
     cluster.observers.push(commit => this.ledger.follow(cluster, commit))
+    cluster.observers.push(({ after }) => checkNoneDangles(this.world, after))
     return cluster
   }
 

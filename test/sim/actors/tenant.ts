@@ -8,12 +8,14 @@ import { blockBytes, volumeBlocks } from '../world/storage.ts'
 import type { BoundCall, Remedy, Stage } from './stage.ts'
 
 const prefix = 'team-'
+const dayMs = 86_400_000
 
 /** The feature `tenant`. */
 export class Tenant {
   readonly #stage: Stage
   readonly #cluster: Cluster
   readonly #dice: Dice
+  readonly #guestDice: Dice
   readonly #project = { name: 'team', prefix, volumes_max: 2, snapshots_max: 2 }
   #token = ''
   #names = 0
@@ -22,6 +24,7 @@ export class Tenant {
     this.#stage = stage
     this.#cluster = cluster
     this.#dice = stage.dice.fork()
+    this.#guestDice = this.#dice.fork()
     cluster.observers.push(({ after }) => checkProject(stage.world, after, this.#project))
   }
 
@@ -39,6 +42,20 @@ export class Tenant {
     const length = isBurst ? 3 : dice.pick([0, 0, 1, 3])
     const requests = Array.from({ length }, () => this.#draw(isBurst))
     await Promise.all(requests.map(request => request()))
+    if (this.#guestDice.chance(0.15)) await this.#hostGuest()
+  }
+
+  /** One operator deletes a project while another gives it a schedule. */
+  async #hostGuest(): Promise<void> {
+    const call: BoundCall = (name, input) => this.#stage.call(this.#cluster, name, input)
+    const params = { name: 'guest' }
+    const timing = { every_ms: dayMs, keep: [{ period_ms: dayMs, count: 1 }] }
+    await call('project.create', { body: params })
+    await Promise.all([
+      call('named_schedule.set', { body: { ...params, project: 'guest', ...timing } }),
+      call('project.delete', { params }),
+    ])
+    await call('named_schedule.remove', { params })
   }
 
   /** The operator raises the limit that a schedule has reached. */

@@ -69,7 +69,7 @@ export class Cluster {
     this.world.step()
     this.#publish(after)
     if ('applied' in outcome)
-      this.world.mustNotThrow(() => this.#follow({ command, before, after }))
+      this.world.mustNotThrow(() => this.#follow({ command: withoutGuard(command), before, after }))
     return outcome
   }
 
@@ -165,6 +165,11 @@ export class Cluster {
     for (const observer of this.observers) observer(commit)
     this.heads.wake()
   }
+}
+
+/** Returns a transaction of one command as that command. */
+function withoutGuard(command: Command): Command {
+  return command.type === 'batch' && command.commands.length === 1 ? command.commands[0]! : command
 }
 
 function foundingState(name: string, number: number, nowMs: number, servesMirrors: boolean) {

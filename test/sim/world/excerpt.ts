@@ -85,8 +85,10 @@ function scopeOf(state: ClusterState, command: Command): Scope | undefined {
     case 'suspend_expiry':
       return {}
     case 'batch':
+      if (command.commands.length === 1) return scopeOf(state, command.commands[0]!)
+      return documentScope(command.commands)
     case 'write_documents':
-      return documentScope(command.type === 'batch' ? command.commands : [command])
+      return documentScope([command])
     case 'mark_backup':
     case 'change_verification':
       return { sites: 'all' }

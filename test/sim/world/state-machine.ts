@@ -1,10 +1,12 @@
 // Applies commands with the real state machine in the addon, which takes and returns the state as JSON.
 // That form lacks the counters of the IDs, so this module keeps them: a real cluster never reuses an ID.
+
 import { deepStrictEqual } from 'node:assert'
 import type { Command, Outcome } from '../../../src/data/command.ts'
 import type { DryRunResult } from '../../../src/data/protocol.ts'
 import type { ClusterState, VolumeRecord } from '../../../src/data/state.ts'
 import { native } from '../../../src/native.ts'
+import { changesAfterGuard } from '../../helpers/fixtures/apply-command.ts'
 import { makeVolume } from '../../helpers/fixtures/cluster-fixture.ts'
 import { excerptFor } from './excerpt.ts'
 
@@ -44,6 +46,8 @@ const spareId = 0
 /** Owns the highest IDs that one cluster has used. */
 export class StateMachine {
   readonly #used: Counters = { volume: 0, lineage: 0, layer: 0, snapshot: 0, export: 0 }
+  /** What the commands have changed, for the guards of transactions. */
+  readonly #changes: DryRunResult['changes'] = []
 
   /** Returns the state after `command` at the cluster time `nowMs`. It leaves `state` unchanged. */
   apply(state: ClusterState, command: Command, nowMs: number): [ClusterState, Outcome] {
@@ -67,9 +71,18 @@ export class StateMachine {
     const events = state.events.slice(-1).map(one => ({ ...one, message: '', subject: '' }))
     const input = { ...state, time_ms: Math.max(state.time_ms, nowMs), events }
     const carrier = this.#addCarriers(input, lost)
+    // A recovery returns to an earlier index, and a comparison runs the command twice.
+    while ((this.#changes.at(-1)?.[0] ?? 0) > state.index) this.#changes.pop()
     const result: DryRunResult = JSON.parse(
-      native().dryRun!(JSON.stringify({ state: input, command })),
+      native().dryRun!(
+        JSON.stringify({
+          state: input,
+          command,
+          earlier: changesAfterGuard(this.#changes, command),
+        }),
+      ),
     )
+    this.#changes.push(...result.changes)
     const { preferred_zone: _, ...required } = state
     const next = {
       ...required,

@@ -217,13 +217,13 @@ async function startWatched() {
     fixture,
     `${basics}host = [{ name = "esx", initiators = ${initiators}, chap = "none" }]`,
   )
-  await cluster.propose({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' })
+  await cluster.change({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' })
   // No peer serves here, and a request does not wait for one that is down.
   await fixture.mutate(state => Object.assign(state.peers[1]!, { state: 'down' }))
   const watched = { api: fixture.api, wasServed: false }
-  const propose = cluster.propose.bind(cluster)
-  cluster.propose = async (...args) => {
-    const outcome = await propose(...args)
+  const commit = fixture.data.apply.bind(fixture.data)
+  fixture.data.apply = command => {
+    const outcome = commit(command)
     const { services, iscsi } = fixture.data.state!
     watched.wasServed ||= services.some(one => one.settings.is_enabled)
     watched.wasServed ||= iscsi.targets.some(one => one.is_enabled && one.access.length > 0)

@@ -37,7 +37,7 @@ port('reuses the previous state object while its tag is unchanged', async () => 
   assert.is(second.tag, 'b')
   cluster.invalidate()
   assert.is(await cluster.state(), second)
-  assert.equal(requests, [{}, { known: 'a' }, { known: 'a' }, { known: 'b' }])
+  assert.equal(requests, [{}, ...['a', 'a', 'b'].map(known => ({ known, is_short: true }))])
 })
 
 port('a wait follows each change without a timer, also one during its probe', async () => {
@@ -95,7 +95,7 @@ port('a rejection names its objects, whether a proposal or a request caused it',
   })
   const { cluster, data } = fixture
   await cluster.state()
-  const inUse = await failure(cluster.propose({ type: 'delete_policy', policy: 1 }), 'busy')
+  const inUse = await failure(cluster.change({ type: 'delete_policy', policy: 1 }), 'busy')
   data.overrides.set('device.list', () => {
     throw new PretendError('conflict', 'by ID', { code: 'head_held', volume: 1, peer: 2 })
   })

@@ -1,7 +1,7 @@
 // Tests the documents of the cluster state through the real state machine.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { Collection, transact } from '../../../src/data/documents.ts'
+import { Collection } from '../../../src/data/documents.ts'
 import { type ApiFixture, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
@@ -20,11 +20,13 @@ test.after.each(() => fixture.close())
 
 test('concurrent updates are all applied, and a repeated one changes nothing', async () => {
   const { cluster } = fixture
-  await Promise.all([1, 2, 4].map(step => counters.update(cluster, 'a', (old = 0) => old + step)))
-  assert.is(await counters.update(cluster, 'a', () => 7), false)
-  assert.is(await notes.update(cluster, 'a', () => 'text'), true)
+  await Promise.all(
+    [1, 2, 4].map(step => cluster.change(counters.edit('a', (old = 0) => old + step))),
+  )
+  assert.is(await cluster.change(counters.edit('a', () => 7)), null)
+  assert.ok(await cluster.change(notes.edit('a', () => 'text')))
   assert.equal([...counters.all(await cluster.state())], [['a', 7]])
-  assert.is(await counters.update(cluster, 'a', () => undefined), true)
+  assert.ok(await cluster.change(counters.edit('a', () => undefined)))
   assert.is(counters.get(await cluster.state(), 'a'), undefined)
 })
 
@@ -34,7 +36,7 @@ test('a transaction with a refused write changes no document', async () => {
     ['x'.repeat(70_000), 1, 'conflict'],
     ['of a missing volume', 9, 'not_found'],
   ] as const) {
-    const both = transact(cluster, state => [
+    const both = cluster.change(state => [
       counters.write(state, 'a', 1),
       notes.write(state, 'b', text, volume),
     ])

@@ -1,10 +1,12 @@
 // Tests the removal of disks through the disk service.
+
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { Disks } from '../../../src/disk/disks.ts'
 import { maxReplicasWithout } from '../../../src/services/cluster/placement-input.ts'
+import { changeThrough } from '../../helpers/fixtures/apply-command.ts'
 import { addDisk, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { settled } from '../../helpers/fixtures/reconcile-fixture.ts'
 
@@ -18,7 +20,10 @@ function disksOf(state: ClusterState, self: number, ...failed: number[]): Disks 
   const data = { request: async (method: string) => (method === 'disk.list' ? local : null) }
   const cluster = {
     state: async () => state,
-    propose: async () => ({}),
+    change: changeThrough(
+      async () => state,
+      () => undefined,
+    ),
     invalidate: () => undefined,
     data,
   }

@@ -2,7 +2,6 @@
 // test sends the reports of the candidates.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { proposeAll } from '../../../src/data/batches.ts'
 import { writeCommands } from '../../../src/data/documents.ts'
 import type { ServicePhase } from '../../../src/data/state.ts'
 import { assignCommand, isApplied, reportCommand } from '../../../src/services/failover/changes.ts'
@@ -37,17 +36,17 @@ async function startShare(peers: number[]) {
       const { epoch, revision } = share
       const fields = { epoch, revision, error, size_bytes: 0, sealing_key: '0'.repeat(64) }
       isDone = await isApplied(
-        cluster.propose(reportCommand(state, share, { peer, phase, ...fields })),
+        cluster.change(reportCommand(state, share, { peer, phase, ...fields })),
       )
     }
   }
   const assign = async (owner: number) =>
-    cluster.propose(assignCommand(await cluster.state(), await service(), owner))
+    cluster.change(assignCommand(await cluster.state(), await service(), owner))
   const set = (body: object) =>
     api.call('share.set', { params: { name: 'docs' }, body: body as never })
   const share = makeShare({ id: 1, name: 'docs' }, peers)
   const write = workloadWrite(await cluster.state(), share, share)
-  await proposeAll(cluster, writeCommands([write]))
+  await cluster.change(writeCommands([write]))
   await assign(2)
   const candidatesNow = async () => (await service()).settings.candidates.map(one => one.peer)
   return { api, cluster, service, report, assign, set, candidatesNow, close }
@@ -68,7 +67,7 @@ test('the status names an older NFS share with any source port, until the operat
     await set({ enabled: false, force: true })
     const old = structuredClone(await service())
     delete old.settings.protocol.share.is_any_port_chosen
-    await proposeAll(cluster, writeCommands([workloadWrite(await cluster.state(), old, old)]))
+    await cluster.change(writeCommands([workloadWrite(await cluster.state(), old, old)]))
     assert.is(await notices(), 1)
     await set({ privileged_ports: false })
     assert.is(await notices(), 0)

@@ -36,7 +36,7 @@ test.before.each(async () => {
   state = { ...threePeers(), volumes: [makeVolume(1, 'docs'), makeVolume(2, 'db')] }
   putShare(state, makeShare({ id: 1, name: 'docs' }, [2, 3], '10.0.0.50/24', 'smb'))
   fixture = await startApi(data => Object.assign(data, { state, selfId: 1 }))
-  await fixture.cluster.propose({
+  await fixture.cluster.change({
     type: 'create_service',
     volume: 2,
     identity: '2'.repeat(32),
@@ -63,7 +63,7 @@ test('they end at once, are disabled, and stay enabled when the operator has dec
   assert.match(advice.join(), /export set db --enable.*share set docs --enable/)
 
   for (const one of allServices(state))
-    await fixture.cluster.propose(updateCommand(state, one, { ...one.settings, is_enabled: true }))
+    await fixture.cluster.change(updateCommand(state, one, { ...one.settings, is_enabled: true }))
   assert.equal(
     [enabled(), ended()],
     [

@@ -1,11 +1,11 @@
 // Tests what is announced, and by which peer. The dispatchers share the real state machine.
+
 import { pino } from 'pino'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { Loops } from '../../../src/common/loop.ts'
 import { seededRandom } from '../../../src/common/random.ts'
 import type { ClusterPort } from '../../../src/data/cluster-port.ts'
-import type { Command } from '../../../src/data/command.ts'
 import type { AlertChannel } from '../../../src/data/state.ts'
 import {
   alertsOf,
@@ -19,7 +19,7 @@ import {
   greetingName,
 } from '../../../src/services/monitoring/alerts/channels.ts'
 import { AlertDispatcher } from '../../../src/services/monitoring/alerts/dispatcher.ts'
-import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
+import { applyCommand, changeThrough } from '../../helpers/fixtures/apply-command.ts'
 import { addPeer, emptyState } from '../../helpers/fixtures/cluster-fixture.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
 
@@ -66,10 +66,13 @@ class Scene {
         return { ...structuredClone(this.state), ...status }
       },
       nowMs: async () => this.state.time_ms,
-      propose: async (command: Command) => {
-        if (this.leader === null) throw new Error('there is no quorum')
-        if ('rejected' in applyCommand(this.state, command)) throw new Error('rejected')
-      },
+      change: changeThrough(
+        async () => this.state,
+        command => {
+          if (this.leader === null) throw new Error('there is no quorum')
+          if ('rejected' in applyCommand(this.state, command)) throw new Error('rejected')
+        },
+      ),
     }
     new AlertDispatcher({
       cluster: cluster as unknown as ClusterPort,

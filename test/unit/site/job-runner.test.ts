@@ -63,7 +63,7 @@ test('a job that finishes during a pass is not started again from the earlier st
 async function recordedAdvice(error: ShoalError): Promise<string | null | undefined> {
   const clock = new SteppedClock()
   const state = { ...threePeers(), voters: [1] }
-  const cluster = { state: async () => state, nowMs: async () => 0, propose: async () => null }
+  const cluster = { state: async () => state, nowMs: async () => 0, change: async () => null }
   const recorded = Promise.withResolvers<JobStatus>()
   const job: Job = {
     id: 'backup-1-nas',
@@ -100,7 +100,7 @@ test('a lost reply is recorded as an error only if the job still has work', asyn
     const clock = new SteppedClock()
     const state = { ...threePeers(), voters: [1] }
     const done = async () => 0
-    const cluster = { state: async () => state, nowMs: done, propose: done, catchUp: done }
+    const cluster = { state: async () => state, nowMs: done, change: done, catchUp: done }
     const recorded: JobStatus[] = []
     const job: Job = {
       id: 'verify-nas',

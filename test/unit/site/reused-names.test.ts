@@ -1,11 +1,11 @@
 // Tests the report of a name whose newest backup a restore would refuse, with a target in a real directory.
+
 import { mkdtempSync, renameSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { ClusterPort } from '../../../src/data/cluster-port.ts'
-import type { Command } from '../../../src/data/command.ts'
 import { Archive } from '../../../src/services/protection/backups/archive.ts'
 import { DirectoryBucket } from '../../../src/services/protection/backups/bucket.ts'
 import type { Doubt, Entry } from '../../../src/services/protection/backups/catalog.ts'
@@ -16,7 +16,11 @@ import { checkReuse } from '../../../src/services/protection/backups/reused-name
 import { displacedIn } from '../../../src/services/protection/backups/selection.ts'
 import { Targets } from '../../../src/services/protection/backups/targets.ts'
 import type { SiteContext } from '../../../src/services/protection/jobs/job.ts'
-import { applyCommand, overflowEventLog } from '../../helpers/fixtures/apply-command.ts'
+import {
+  applyCommand,
+  changeThrough,
+  overflowEventLog,
+} from '../../helpers/fixtures/apply-command.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { unpackGoldenTarget } from '../../helpers/fixtures/golden-backups.ts'
 
@@ -33,7 +37,11 @@ async function upgraded() {
   const cluster = {
     state: async () => structuredClone(state),
     catchUp: async () => undefined,
-    propose: async (command: Command) => assert.ok('applied' in applyCommand(state, command)),
+    provided: (_: unknown, work: () => unknown) => work(),
+    change: changeThrough(
+      async () => structuredClone(state),
+      command => assert.ok('applied' in applyCommand(state, command)),
+    ),
   } as unknown as ClusterPort
   unpackGoldenTarget('plain', path)
   const open = () => new Archive('t', new DirectoryBucket(path), null)

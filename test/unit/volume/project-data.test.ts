@@ -102,7 +102,7 @@ test('a tenant neither sees nor cancels the jobs at other targets', async () => 
 test("a tenant cannot cancel the rollback of a group with another project's volume", async () => {
   const source = { target: 't', volume: 'x', chain: 'c', sequence: 0, snapshot: 's' }
   for (const [at, name] of ['lab-db', 'shop-db'].entries()) {
-    await site.cluster.propose({
+    await site.cluster.change({
       type: 'start_restore_in_place',
       volume: (await createVolume(site.api, name)).id,
       source: { ...source, skips_damage: false },
@@ -177,7 +177,7 @@ test('a tenant reads only its own events, also as a stream', async () => {
   const volumes = await site.api.call('volume.list')
   for (const name of ['shop-a', 'lab-a']) {
     const subject = `volume ${volumes.find(one => one.name === name)!.id}`
-    await site.cluster.propose({
+    await site.cluster.change({
       type: 'record_event',
       severity: 'warn',
       code: 'test',

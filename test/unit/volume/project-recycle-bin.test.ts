@@ -67,10 +67,12 @@ test('snapshots that stay usable after the deletion of their volume still count'
 
 test('a project of release 1.1 counts its recycle bin until an admin decides otherwise', async () => {
   await withDeletedVolume('kept')
-  await projects.update(site.cluster, 'kept', old => {
-    const { keep_deleted: _, ...earlier } = old!
-    return earlier
-  })
+  await site.cluster.change(
+    projects.edit('kept', old => {
+      const { keep_deleted: _, ...earlier } = old!
+      return earlier
+    }),
+  )
   assert.is((await limit('kept', { snapshots_max: 9 })).keep_deleted, true)
   await failure(create('kept-new'), 'no_space')
   await limit('kept', { keep_deleted: false })

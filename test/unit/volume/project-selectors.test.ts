@@ -8,7 +8,6 @@ import { backupLabels, engineNameLabel, scheduleLabel } from '../../../src/commo
 import { createLog } from '../../../src/common/log.ts'
 import { Loops } from '../../../src/common/loop.ts'
 import { createRecordUpgrade } from '../../../src/daemon/record-upgrade.ts'
-import { transact } from '../../../src/data/documents.ts'
 import { nameLabel } from '../../../src/drivers/csi/requests.ts'
 import { SnapshotService } from '../../../src/drivers/csi/snapshot-service.ts'
 import { namedSchedules, scheduleWrites } from '../../../src/state/schedules/records.ts'
@@ -85,7 +84,7 @@ test('an upgrade closes the schedules to tenants, and keeps the volumes that the
     (await site.api.call('named_schedule.list')).map(one => one.volumes.join(' '))
   await selected({ group: true })
   await site.mutate(state => void state.level_newest++)
-  await transact(site.cluster, state => {
+  await site.cluster.change(state => {
     const { project: _, ...earlier } = namedSchedules(state).find(one => one.name === 's')!
     const schedules = [earlier, { ...earlier, name: 'u', project: null }]
     return schedules.flatMap(one => scheduleWrites(state, one))

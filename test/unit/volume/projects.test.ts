@@ -1,18 +1,17 @@
 // Tests the limits of projects through the API of three peers that share one real state machine.
 // test/e2e/volumes/projects.long.test.ts repeats the races in a real cluster, and fills a project with data.
+
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Contract } from '../../../src/api/contract.ts'
 import { backupLabels } from '../../../src/common/labels.ts'
-import {
-  checkProjects,
-  claimLifetimeMs,
-  projectClaims,
-} from '../../../src/services/cluster/projects/admission.ts'
+import type { Command } from '../../../src/data/command.ts'
+import { checkProjects } from '../../../src/services/cluster/projects/limits.ts'
 import { longestLockMs } from '../../../src/services/cluster/projects/records.ts'
 import { ProjectMeter } from '../../../src/services/volume/space/project-meter.ts'
 import { before } from '../../helpers/before.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { partsOf } from '../../helpers/fixtures/apply-command.ts'
 import { makePolicy, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { PretendError } from '../../helpers/pretend-data.ts'
 
@@ -70,7 +69,6 @@ test('concurrent requests through three peers fill a limit exactly', async () =>
   const names = state.volumes.map(one => one.name)
   assert.is(await race(3, at => resize(names[at]!, 2 * MiB, at)), 'done done no_space')
   assert.is(await race(3, at => snapshot(`${names[at]}@s`, null, at)), 'done no_space no_space')
-  assert.is(projectClaims.all(state).size, 0)
 })
 
 test('every way into a project is limited, and the recycle bin counts', async () => {
@@ -145,45 +143,26 @@ test('a project above its used space gets nothing new except backups, until it i
   const labels = { [backupLabels.target]: 'nas' }
   const snapshots = [{ volume: volume('full-a').id, name: 'b', identity: 'c'.repeat(32), labels }]
   const times = { keep_ms: null, lock_ms: null, schedule_ms: null }
-  assert.equal(checkProjects(state, { type: 'begin_snapshots', snapshots, ...times }), {})
+  assert.not.throws(() => checkProjects(state, { type: 'begin_snapshots', snapshots, ...times }))
   await api().call('volume.purge', { params: { name: 'full-b' } })
   await measure(space)
   await create('full-c')
 })
 
-/** Creates a project with room for one volume, and leaves a claim on that room. */
-async function leaveClaim(name: string): Promise<void> {
-  await project(name, { volumes_max: 1 })
+test('a command with an unknown outcome cannot take the room that a later one has used', async () => {
+  await project('doubt', { volumes_max: 1 })
   const { data } = peers[0]!
+  let delayed!: Command
   data.overrides.set('propose', ({ command }) => {
-    if ((command as { type: string }).type === 'create_volume')
-      throw new PretendError('timeout', 'the outcome is unknown')
-    return { outcome: data.apply(command as never), index: state.index }
+    if (partsOf(command as Command)[0]!.type !== 'create_volume')
+      return { outcome: data.apply(command as never), index: state.index }
+    delayed = command as Command
+    throw new PretendError('timeout', 'the outcome is unknown')
   })
-  await failure(create(`${name}-a`), 'timeout')
+  await failure(create('doubt-a'), 'timeout')
   data.overrides.clear()
-}
-
-test('a claim ends at once if the cluster time is set back', async () => {
-  const { data, cluster } = peers[0]!
-  data.time = { time_ms: Date.now() + 10 * claimLifetimeMs }
-  await leaveClaim('ahead')
-  data.time = { time_ms: Date.now() }
-  await create('ahead-b')
-  await new ProjectMeter(cluster, { spaceOf: () => null }).pass()
-  assert.is(projectClaims.all(state).size, 0)
-})
-
-test('a command with an unknown outcome keeps its claim, until that expires', async () => {
-  const { data, cluster } = peers[0]!
-  await leaveClaim('doubt')
-  const meter = new ProjectMeter(cluster, { spaceOf: () => null })
-  await meter.pass()
-  assert.is(projectClaims.all(state).size, 1)
-  data.time = { time_ms: Date.now() + claimLifetimeMs + 1 }
   await create('doubt-b')
-  await meter.pass()
-  assert.is(projectClaims.all(state).size, 0)
+  assert.ok('rejected' in data.apply(delayed))
 })
 
 test('a project cannot be deleted while that would free a token of its limits', async () => {

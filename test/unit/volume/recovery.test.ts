@@ -1,4 +1,5 @@
 // Tests the choice of stale replicas from which a volume is recovered.
+
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { ClusterPort } from '../../../src/data/cluster-port.ts'
@@ -11,6 +12,7 @@ import { planRecovery } from '../../../src/services/volume/recovery.ts'
 import { isUnrecordedSalvage } from '../../../src/services/volume/unrecorded-salvage.ts'
 import { volumeView } from '../../../src/services/volume/volume-view.ts'
 import { precedesAcceptedLoss } from '../../../src/state/documents/accepted-loss.ts'
+import { changeThrough } from '../../helpers/fixtures/apply-command.ts'
 import {
   makePg,
   makePolicy,
@@ -220,10 +222,13 @@ recovery('a recovery first records that the existing snapshots may lose data', a
   const cluster = {
     state: async () => state,
     catchUp: async () => undefined,
-    propose: async (command: Command) => {
-      proposed.push(command)
-      return { type: 'pgs', results: [] }
-    },
+    change: changeThrough(
+      async () => state,
+      command => {
+        proposed.push(command)
+        return { type: 'pgs', results: [] }
+      },
+    ),
   } as unknown as ClusterPort
   const { plan } = await recoverPolicy(cluster, nothingSeen, 'default', null)
   assert.equal(proposed, [])

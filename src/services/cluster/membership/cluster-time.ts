@@ -73,8 +73,8 @@ export class ClusterTime {
       })
     }
     const step = { steps: report.steps + 1, time_ms: toMs }
-    await timeSteps.update(this.#cluster, 'last', () => step)
-    await this.#cluster.propose({ type: 'step_time', kind: mode, by_ms, expected: report.steps })
+    await this.#cluster.change(timeSteps.edit('last', () => step))
+    await this.#cluster.change({ type: 'step_time', kind: mode, by_ms, expected: report.steps })
     return view
   }
 }

@@ -20,27 +20,28 @@ export async function setGrants(
   names: GrantNames,
   access: Access,
 ): Promise<void> {
-  const state = await cluster.state()
-  const { id: peer, grants } = findPeer(state, name)
-  const { add, remove } =
-    access === 'none'
-      ? { add: [], remove: withdrawnScopes(state, grants ?? [], names) }
-      : { add: toGrants(state, names, access === 'read_only'), remove: [] }
-  const changed = [...add.map(one => one.scope), ...remove]
-  const isChanged = (prefix: string) =>
-    changed.some(one => one.type === 'prefix' && one.prefix === prefix)
-  for (const grant of grants ?? []) {
-    const { scope, read_only } = grant
-    const givesMore = access === 'none' || (access === 'read_only' && !read_only)
-    if (scope.type !== 'prefix' || isChanged(scope.prefix) || !givesMore) continue
-    const volume = names.volumes.find(one => one.startsWith(scope.prefix))
-    if (volume === undefined) continue
-    const project = grantView(state, grant)!.name
-    throw new ShoalError('conflict', `${name} has ${volume} through the project ${project}`, {
-      next: `withdraw that grant: shoal peer set ${name} --revoke --project ${project}`,
-    })
-  }
-  await cluster.propose({ type: 'change_grants', peer, add, remove })
+  await cluster.change(state => {
+    const { id: peer, grants } = findPeer(state, name)
+    const { add, remove } =
+      access === 'none'
+        ? { add: [], remove: withdrawnScopes(state, grants ?? [], names) }
+        : { add: toGrants(state, names, access === 'read_only'), remove: [] }
+    const changed = [...add.map(one => one.scope), ...remove]
+    const isChanged = (prefix: string) =>
+      changed.some(one => one.type === 'prefix' && one.prefix === prefix)
+    for (const grant of grants ?? []) {
+      const { scope, read_only } = grant
+      const givesMore = access === 'none' || (access === 'read_only' && !read_only)
+      if (scope.type !== 'prefix' || isChanged(scope.prefix) || !givesMore) continue
+      const volume = names.volumes.find(one => one.startsWith(scope.prefix))
+      if (volume === undefined) continue
+      const project = grantView(state, grant)!.name
+      throw new ShoalError('conflict', `${name} has ${volume} through the project ${project}`, {
+        next: `withdraw that grant: shoal peer set ${name} --revoke --project ${project}`,
+      })
+    }
+    return { type: 'change_grants', peer, add, remove }
+  })
 }
 
 /**

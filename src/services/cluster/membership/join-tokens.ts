@@ -45,20 +45,21 @@ export class JoinTokens {
    * @throws ShoalError `not_found`; `conflict` if a peer has joined with the token.
    */
   async revoke(id: string): Promise<void> {
-    const state = await this.#cluster.state()
-    const token = state.tokens.find(one => joinTokenId(one.hash) === id)
-    if (!token) {
-      throw new ShoalError('not_found', `join token ${id} does not exist`, {
-        next: 'list the join tokens: shoal cluster token --list',
-      })
-    }
-    if (token.used_by !== null) {
-      const peer = peerName(state, token.used_by)
-      throw new ShoalError('conflict', `join token ${id} was already used by ${peer}`, {
-        why: 'it admits no other peer',
-        next: `if that peer should not be a member: shoal peer remove ${peer}`,
-      })
-    }
-    await this.#cluster.propose({ type: 'revoke_token', hash: token.hash })
+    await this.#cluster.change(state => {
+      const token = state.tokens.find(one => joinTokenId(one.hash) === id)
+      if (!token) {
+        throw new ShoalError('not_found', `join token ${id} does not exist`, {
+          next: 'list the join tokens: shoal cluster token --list',
+        })
+      }
+      if (token.used_by !== null) {
+        const peer = peerName(state, token.used_by)
+        throw new ShoalError('conflict', `join token ${id} was already used by ${peer}`, {
+          why: 'it admits no other peer',
+          next: `if that peer should not be a member: shoal peer remove ${peer}`,
+        })
+      }
+      return { type: 'revoke_token', hash: token.hash }
+    })
   }
 }

@@ -223,15 +223,15 @@ export class Membership {
   /**
    * Raises the cluster level to the newest that this peer supports, which locks out older versions, and
    * waits until the leader has converted the old records. Idempotent.
-   * @throws ShoalError `timeout` if the conversion is still running, and the errors of `ClusterPort.propose`.
+   * @throws ShoalError `timeout` if the conversion is still running, and the errors of `ClusterPort.change`.
    */
   async upgrade(): Promise<{ was: number; level: number }> {
     const cluster = this.#cluster
     const { level: was, level_newest: level } = await cluster.state()
     if (level > was) {
       // The document comes first, so that the leader converts even if this peer fails after the raise.
-      await upgrades.update(cluster, unfinishedUpgrade, old => old ?? was + 1)
-      await cluster.propose({ type: 'set_cluster_level', level })
+      await cluster.change(upgrades.edit(unfinishedUpgrade, old => old ?? was + 1))
+      await cluster.change({ type: 'set_cluster_level', level })
     }
     const probe = async () => isUpgraded(await cluster.state()) || undefined
     if (await cluster.until(upgradeMs, probe)) return { was, level }

@@ -2,7 +2,6 @@
 // It refuses removals that would lose data or the last voter. The API routes call it.
 
 import { ShoalError } from '../../../common/errors.ts'
-import { proposeAll } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type Command, setDisk, updatePeer } from '../../../data/command.ts'
 import {
@@ -19,7 +18,7 @@ import {
   type PeerRecord,
 } from '../../../data/state.ts'
 import { releaseAdvice } from '../../../state/exports/held-elsewhere.ts'
-import { isStrandedReader, releaseReader } from '../../../state/exports/readers.ts'
+import { isStrandedReader, readerRelease } from '../../../state/exports/readers.ts'
 import { countReplicas, describeLoss } from '../../../state/holdings.ts'
 import { refuseLockedReplicas } from '../../../state/locks.ts'
 import { Abilities } from '../abilities.ts'
@@ -111,19 +110,19 @@ export class Peers {
    * @throws ShoalError `conflict` if the peer is running.
    */
   async freeName(name: string): Promise<string> {
-    const state = await this.#cluster.state()
-    const isTaken = (wanted: string) => state.peers.some(one => one.name === wanted)
-    const lost = `${name.slice(0, lostStemMax)}${replacedSuffix}`
-    if (!isTaken(name) && isTaken(lost)) return lost
-    const { id, state: recorded } = findPeer(state, name)
-    if (recorded !== 'down' && this.#init.presenceOf(id) !== 'down') {
-      throw new ShoalError('conflict', `${name} is running, and keeps its name`, {
-        next: 'stop it, and retry once shoal peer list shows it as down',
-      })
-    }
-    const renamed = isTaken(lost) ? `${name.slice(0, lostStemMax)}.${id}${replacedSuffix}` : lost
-    await this.#cluster.propose(updatePeer(id, { name: renamed }))
-    return renamed
+    return this.#cluster.change(state => {
+      const isTaken = (wanted: string) => state.peers.some(one => one.name === wanted)
+      const lost = `${name.slice(0, lostStemMax)}${replacedSuffix}`
+      if (!isTaken(name) && isTaken(lost)) return { writes: [], reply: () => lost }
+      const { id, state: recorded } = findPeer(state, name)
+      if (recorded !== 'down' && this.#init.presenceOf(id) !== 'down') {
+        throw new ShoalError('conflict', `${name} is running, and keeps its name`, {
+          next: 'stop it, and retry once shoal peer list shows it as down',
+        })
+      }
+      const renamed = isTaken(lost) ? `${name.slice(0, lostStemMax)}.${id}${replacedSuffix}` : lost
+      return { writes: updatePeer(id, { name: renamed }), reply: () => renamed }
+    })
   }
 
   /** Returns the grants of a restricted client, or undefined for a trusted peer. */
@@ -139,21 +138,20 @@ export class Peers {
    *   holds data or has volumes attached; `conflict` if no other peer could vote.
    */
   async remove(name: string, options: RemovalOptions, guards: Command[] = []): Promise<PeerView> {
-    const { state, peer, disks } = await this.#removable(name, options)
-    if (peer.grants) {
-      // A hostile client could otherwise prevent its removal by attaching a volume again.
-      const remove = peer.grants.map(one => one.scope)
-      await this.#cluster.propose({ type: 'change_grants', peer: peer.id, add: [], remove })
-    } else {
+    return this.#cluster.change(async () => {
+      const { state, peer, disks } = await this.#removable(name, options)
+      // A restricted client could otherwise prevent its removal by attaching a volume again.
+      const remove = peer.grants?.map(one => one.scope)
       // Only the snapshots of a peer that is down can still be attached. No other peer can take them over.
-      for (const reader of attachedOn(state, peer.id)) await releaseReader(this.#cluster, reader)
-    }
-    await proposeAll(this.#cluster, [
-      ...guards,
-      ...disks.map(disk => setDisk(disk.id, { state: 'out' })),
-      updatePeer(peer.id, { state: 'out' }),
-    ])
-    return this.#view(state, { ...peer, state: 'out' })
+      const releases: Command[] = remove
+        ? [{ type: 'change_grants', peer: peer.id, add: [], remove }]
+        : attachedOn(state, peer.id).flatMap(reader => readerRelease(state, reader))
+      const departures = disks.map(disk => setDisk(disk.id, { state: 'out' }))
+      return {
+        writes: [...guards, ...releases, ...departures, updatePeer(peer.id, { state: 'out' })],
+        reply: after => this.#view(after.state, { ...peer, state: 'out' }),
+      }
+    })
   }
 
   /** Dry run of `remove`: it throws the same errors but changes nothing. */
@@ -187,21 +185,15 @@ export class Peers {
    * @throws ShoalError `refused` if it is not safe to stop the peer, unless `force` is set.
    */
   async maintenance(name: string, forMs: number, force = false): Promise<PeerView> {
-    const [state, nowMs] = await Promise.all([this.#cluster.state(), this.#cluster.nowMs()])
-    const peer = findPeer(state, name)
-    const setEnd = (maintenance_until_ms: number) =>
-      this.#cluster.propose(updatePeer(peer.id, { maintenance_until_ms }))
-    // A peer that is down already can do no further harm by stopping.
-    const isChecked = forMs > 0 && !force && !isInMaintenance(peer, nowMs) && peer.state !== 'down'
-    if (isChecked) await this.#refuseUnsafeStop(peer, nowMs)
-    await setEnd(forMs === 0 ? 0 : nowMs + forMs)
-    // The maintenance of another peer may have begun at the same moment.
-    if (isChecked) {
-      await this.#refuseUnsafeStop(peer, nowMs).catch(async thrown => {
-        await setEnd(0)
-        throw thrown
-      })
-    }
+    const nowMs = await this.#cluster.nowMs()
+    await this.#cluster.change(async state => {
+      const peer = findPeer(state, name)
+      // A peer that is down already can do no further harm by stopping.
+      const isChecked =
+        forMs > 0 && !force && !isInMaintenance(peer, nowMs) && peer.state !== 'down'
+      if (isChecked) await this.#refuseUnsafeStop(peer, nowMs)
+      return updatePeer(peer.id, { maintenance_until_ms: forMs === 0 ? 0 : nowMs + forMs })
+    })
     return this.show(name)
   }
 

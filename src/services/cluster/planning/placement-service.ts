@@ -1,7 +1,6 @@
 // Previews and commits topology changes, and shows the topology as a tree. Every change is planned
 // before it is proposed, so that an impossible one is refused. The API routes call this service.
 import { poll } from '../../../common/clock.ts'
-import { revise } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type ClusterState, peerName, type VolumeRecord, width } from '../../../data/state.ts'
 import {
@@ -125,18 +124,25 @@ export class PlacementService {
     { mayBeShort = false, bytesPerSecond = null }: ChangeOptions = {},
   ): Promise<Forecast> {
     let plan: Forecast | undefined
+    let plannedAt: number | undefined
     const explain = explainLock(await this.#cluster.state(), lockedPolicyReason)
-    await revise(this.#cluster, 'placement', async state => {
-      const after = applyChange(state, change, this.#self)
-      plan = await this.#forecast(change, state, after, bytesPerSecond)
-      if (change.type === 'policy_set' && affectsMembers(change.change) && !mayBeShort) {
-        const name = change.change.name ?? change.policy
-        refuseShortPolicy(plan.warnings, name, findPolicy(after, name))
-      }
-      const commands = commandsFor(state, change, after)
-      await refuseOversizedSplit(this.#cluster, state, commands)
-      return commands
-    }).catch(explain)
+    await this.#cluster
+      .change(async state => {
+        const after = applyChange(state, change, this.#self)
+        // The forecast is slow, and reads all volumes. Repeating it for each new one might never end.
+        if (!plan || plannedAt !== state.topology_epoch) {
+          plan = await this.#forecast(change, state, after, bytesPerSecond)
+          plannedAt = state.topology_epoch
+        }
+        if (change.type === 'policy_set' && affectsMembers(change.change) && !mayBeShort) {
+          const name = change.change.name ?? change.policy
+          refuseShortPolicy(plan.warnings, name, findPolicy(after, name))
+        }
+        const commands = commandsFor(state, change, after)
+        await refuseOversizedSplit(this.#cluster, state, commands)
+        return commands
+      })
+      .catch(explain)
     return plan!
   }
 

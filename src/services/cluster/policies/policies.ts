@@ -9,7 +9,6 @@ import { copiesOfRule, parseClassRule } from '../../../common/media.ts'
 import { checkName } from '../../../common/names.ts'
 import { type PolicySettings, policySettings } from '../../../common/settings/policy.ts'
 import { pickSettings } from '../../../common/settings/table.ts'
-import { proposeCreation, revise } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { Command, NewPolicyRecord, PgMembers } from '../../../data/command.ts'
 import { writeCommands } from '../../../data/documents.ts'
@@ -20,6 +19,7 @@ import {
   type Redundancy,
   usesPolicy,
 } from '../../../data/state.ts'
+import { createdId } from '../../../data/transaction.ts'
 import { nextBatch } from '../../../placement/index.ts'
 import {
   recordedClass,
@@ -44,8 +44,6 @@ import { stretched } from './stretch.ts'
 
 /** 4 MiB of 4 KiB blocks: one extent, the unit of placement. */
 const blocksPerExtent = 1024
-/** Maximum number of attempts to commit a first PG table while the map keeps changing. */
-const planAttemptsMax = 5
 
 /** Parameters of `shoal policy create`. A null `pg_count` lets the count follow the disks. */
 export interface NewPolicy extends Partial<PolicySettings> {
@@ -106,8 +104,10 @@ export class Policies {
    *   or the policy cannot be placed.
    */
   async create(wanted: NewPolicy): Promise<PolicyView> {
-    const { base, shaped, replaces } = prepareCreation(await this.#cluster.state(), wanted)
-    return this.#create(base, shaped, { replaces })
+    return this.#cluster.provided(
+      state => prepareCreation(state, wanted),
+      ({ base, shaped, replaces }) => this.#create(base, shaped, { replaces }),
+    )
   }
 
   /**
@@ -140,15 +140,13 @@ export class Policies {
       const view = policyView(draft, findPolicy(draft, name))
       return { ...view, settings: { ...view.settings, ...settings } }
     }
-    await proposeCreation(this.#cluster, {
-      preparation: replaces === undefined ? [] : deletionOf(state, replaces),
-      command: { type: 'create_policy', policy: record },
-      completion: id => [
-        ...completionOf(id, rules, follows_disks, isAutomatic),
-        ...storeClassRule(state, id, wanted.class),
-        ...policyStore.initialize(state, id, settings),
-      ],
-    })
+    await this.#cluster.change(now => [
+      ...(replaces === undefined ? [] : deletionOf(now, replaces)),
+      { type: 'create_policy', policy: record },
+      ...completionOf(createdId, rules, follows_disks, isAutomatic),
+      ...storeClassRule(now, createdId, wanted.class),
+      ...policyStore.initialize(now, createdId, settings),
+    ])
     await this.#place(name)
     return this.show(name)
   }
@@ -159,10 +157,10 @@ export class Policies {
    */
   async set(name: string, changes: Partial<PolicySettings>): Promise<PolicyView> {
     const wanted = pickSettings(policySettings, changes)
-    await revise(this.#cluster, `policy ${name}`, state =>
-      policyStore.change(state, findPolicy(state, name), wanted),
-    )
-    return this.show(name)
+    return this.#cluster.change(state => ({
+      writes: policyStore.change(state, findPolicy(state, name), wanted),
+      reply: ({ state }) => this.#view(state, findPolicy(state, name)),
+    }))
   }
 
   /**
@@ -170,33 +168,22 @@ export class Policies {
    * @throws ShoalError `busy` if a volume uses it, even one in the recycle bin.
    */
   async delete(name: string): Promise<void> {
-    const state = await this.#cluster.state()
-    const policy = findPolicy(state, name)
-    refuseUsedPolicy(state, policy)
-    await revise(this.#cluster, `policy ${name}`, now => deletionOf(now, policy.id))
+    await this.#cluster.change(state => {
+      const policy = findPolicy(state, name)
+      refuseUsedPolicy(state, policy)
+      return deletionOf(state, policy.id)
+    })
   }
 
   /** Commits the first PG table, unless the leader's reconciler has already done so. */
   async #place(name: string): Promise<void> {
-    for (let attempt = 1; ; attempt++) {
-      const state = await this.#cluster.state()
-      const policy = findPolicy(state, name)
-      const changes = await firstRows(state, policy.id)
-      if (changes.length === 0) return
-      try {
-        await this.#cluster.propose({
-          type: 'set_pg_table',
-          policy: policy.id,
-          expected_map_epoch: state.map_epoch,
-          algorithm_version: algorithmVersion,
-          changes,
-        })
-        return
-      } catch (thrown) {
-        const isRace = thrown instanceof ShoalError && thrown.data?.code === 'stale'
-        if (!isRace || attempt >= planAttemptsMax) throw thrown
-      }
-    }
+    await this.#cluster.change(async state => {
+      const policy = findPolicy(state, name).id
+      const changes = await firstRows(state, policy)
+      if (changes.length === 0) return []
+      const basis = { expected_map_epoch: state.map_epoch, algorithm_version: algorithmVersion }
+      return { type: 'set_pg_table', policy, ...basis, changes }
+    })
   }
 }
 

@@ -1,11 +1,10 @@
 // Decides what a command adds to each project, and whether the limits allow that. These are pure functions
-// of the cluster state, which admission.ts applies to every proposal.
+// of the cluster state, which src/daemon/admission.ts applies to every transaction.
 
 import { formatInterval } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { backupLabels } from '../../../common/labels.ts'
 import { formatSize } from '../../../common/units.ts'
-import { createdId } from '../../../data/batches.ts'
 import type { Command, CommandOf } from '../../../data/command.ts'
 import {
   type ClusterState,
@@ -13,12 +12,14 @@ import {
   policyName,
   type VolumeRecord,
 } from '../../../data/state.ts'
+import { createdId } from '../../../data/transaction.ts'
 import {
   keepsDeleted,
   type Project,
   projectLookup,
   projects,
 } from '../../../state/documents/projects.ts'
+import { volumeWithId } from '../../../state/lookups.ts'
 import {
   accountOf,
   countInProject,
@@ -98,7 +99,8 @@ function demandsOf(command: Command, state: ClusterState): Demand[] {
  * rejects a command that names such a volume.
  */
 function withId(state: ClusterState, id: number): VolumeRecord[] {
-  return state.volumes.filter(one => one.id === id)
+  const volume = volumeWithId(state, id)
+  return volume ? [volume] : []
 }
 
 function newVolume(volume: { name: string; size_bytes: number; policy: number }): Demand {
@@ -136,17 +138,26 @@ function arrival(state: ClusterState, id: number, name: string): Demand[] {
 
 /** Whether any project could refuse a command of this kind. */
 export function isLimitedByProjects(command: Command): boolean {
-  return command.type === 'batch'
-    ? command.commands.some(isLimitedByProjects)
-    : command.type in rules
+  return command.type in rules
 }
 
 /**
- * Checks the limits that no concurrent command can affect, and returns what the command adds to the
+ * Checks a command against the limits of the projects.
+ * @throws ShoalError `no_space` or `refused`.
+ */
+export function checkProjects(state: ClusterState, command: Command): void {
+  for (const [project, added] of additionsOf(state, command)) {
+    const excess = excessOf(state, project, added)
+    if (excess) throw excess
+  }
+}
+
+/**
+ * Checks the limits on policies, locks and used space, and returns what the command adds to the
  * counts that are limited, by project.
  * @throws ShoalError `refused` for a policy or a lock; `no_space` if the project uses too much space.
  */
-export function additionsOf(state: ClusterState, command: Command): Map<Project, ProjectCounts> {
+function additionsOf(state: ClusterState, command: Command): Map<Project, ProjectCounts> {
   if (projects.all(state).size === 0) return new Map()
   const projectOf = projectLookup(state)
   const additions = new Map<Project, ProjectCounts>()
@@ -171,7 +182,7 @@ const limitOf = {
 const countNames = ['volumes', 'size', 'snapshots', 'reserved'] as const
 
 /** Adds up the counts of several projects or requests, field by field. */
-export function sumCounts(parts: readonly Partial<ProjectCounts>[]): Required<ProjectCounts> {
+function sumCounts(parts: readonly Partial<ProjectCounts>[]): Required<ProjectCounts> {
   const sum = (count: keyof ProjectCounts) => parts.reduce((all, one) => all + (one[count] ?? 0), 0)
   return {
     size: sum('size'),
@@ -226,18 +237,13 @@ function refuseOutOfSpace(state: ClusterState, project: Project): void {
 }
 
 /**
- * Returns the error for `added` if it would exceed a limit after `pending` has been added, or null. A
+ * Returns the error for `added` if it would exceed a limit, or null. A
  * count that is above its limit does not prevent the growth of another.
  */
-export function excessOf(
-  state: ClusterState,
-  project: Project,
-  added: ProjectCounts,
-  pending: Partial<ProjectCounts> = {},
-): ShoalError | null {
+function excessOf(state: ClusterState, project: Project, added: ProjectCounts): ShoalError | null {
   const volumes = volumesOfProject(state, project)
   const counts = { ...countInProject(project, volumes), reserved: accountOf(state, project).used }
-  const total = sumCounts([counts, pending, added])
+  const total = sumCounts([counts, added])
   const count = countNames.find(
     one => (added[one] ?? 0) > 0 && total[one] > (project[limitOf[one]] ?? Infinity),
   )

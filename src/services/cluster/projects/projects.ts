@@ -1,11 +1,8 @@
-// Implements the `shoal project` operations. The API routes call this service, and the metrics its views.
-import { systemClock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
-import { systemRandom } from '../../../common/random.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import { Collection, transact } from '../../../data/documents.ts'
-import { type ClusterState, type PeerRecord, snapshotsOf } from '../../../data/state.ts'
+import { Collection } from '../../../data/documents.ts'
+import { type ClusterState, snapshotsOf } from '../../../data/state.ts'
 import {
   findProject,
   keepsDeleted,
@@ -14,8 +11,7 @@ import {
   projects,
 } from '../../../state/documents/projects.ts'
 import { findPolicy, findSnapshot, findVolume } from '../../../state/lookups.ts'
-import { namedSchedules } from '../../../state/schedules/records.ts'
-import { projectAdmission } from './admission.ts'
+import { checkProjects } from './limits.ts'
 import {
   accountOf,
   countInProject,
@@ -88,46 +84,35 @@ export class Projects {
       name: checkName('project', name),
       prefix: checkName('prefix', prefix ?? `${name}-`),
     }
-    await transact(this.#cluster, state => {
+    return this.#cluster.change(state => {
       refuseCollision(state, identity)
       const id = (creations.get(state, 'all') ?? 0) + 1
-      return [
+      const writes = [
         projects.write(state, name, { ...identity, id, ...defaults, ...withIds(state, limits) }),
         creations.write(state, 'all', id),
       ]
+      return { writes, reply: ({ state }) => viewOf(state, findProject(state, name)) }
     })
-    return this.#show(name)
   }
 
   /** Changes the given limits. One may be lower than the current use. @throws ShoalError `not_found`. */
   async set(name: string, limits: Partial<NamedLimits>): Promise<ProjectView> {
-    await projects.update(this.#cluster, name, (_old, state) => ({
-      ...findProject(state, name),
-      ...withIds(state, limits),
+    return this.#cluster.change(state => ({
+      writes: projects.write(state, name, {
+        ...findProject(state, name),
+        ...withIds(state, limits),
+      }),
+      reply: ({ state }) => viewOf(state, findProject(state, name)),
     }))
-    return this.#show(name)
   }
 
   /**
    * Deletes a project, and keeps its volumes.
-   * @throws ShoalError `not_found`; `busy` while a valid token or a grant would be left without its
-   * limits, or   a schedule without its volumes.
+   * @throws ShoalError `not_found`; `busy` while a token, a grant or a schedule refers to it.
    */
   async delete(name: string): Promise<void> {
-    const nowMs = await this.#cluster.nowMs()
-    await transact(this.#cluster, state => {
-      const { prefix } = findProject(state, name)
-      const token = state.api_tokens.find(
-        one => one.expires_ms > nowMs && one.scope?.prefix.startsWith(prefix),
-      )
-      if (token) {
-        throw new ShoalError('busy', `token ${token.name} belongs to project ${name}`, {
-          why: 'it would keep its access to the volumes, without any limit',
-          next: `revoke it first: shoal token revoke ${token.name}`,
-        })
-      }
-      refuseGranted(state, { name, prefix }, nowMs)
-      refuseScheduled(state, name)
+    await this.#cluster.change(state => {
+      findProject(state, name)
       return [projects.write(state, name, undefined), projectSpaces.write(state, name, undefined)]
     })
   }
@@ -139,20 +124,15 @@ export class Projects {
    * @throws ShoalError `no_space`; `not_found`.
    */
   async withRoomForSnapshots<T>(volumes: string[], work: () => Promise<T>): Promise<T> {
-    const state = await this.#cluster.state()
-    const snapshots = volumes.map(name => ({
-      volume: findVolume(state, name).id,
-      name: '',
-      identity: '',
-    }))
-    const times = { keep_ms: null, lock_ms: null, schedule_ms: null }
-    const admission = projectAdmission(this.#cluster, { clock: systemClock, random: systemRandom })
-    return admission.admit({ type: 'begin_snapshots', snapshots, ...times }, work)
-  }
-
-  async #show(name: string): Promise<ProjectView> {
-    const state = await this.#cluster.state()
-    return viewOf(state, findProject(state, name))
+    return this.#cluster.provided(state => {
+      const snapshots = volumes.map(name => ({
+        volume: findVolume(state, name).id,
+        name: '',
+        identity: '',
+      }))
+      const times = { keep_ms: null, lock_ms: null, schedule_ms: null }
+      checkProjects(state, { type: 'begin_snapshots', snapshots, ...times })
+    }, work)
   }
 }
 
@@ -213,38 +193,6 @@ function imagesOf({ images = [] }: Project, state: ClusterState): string[] {
     ),
   )
   return names.sort()
-}
-
-/**
- * Refuses to delete a project that is granted to a client. A grant names the prefix, and would
- * cover the volumes of a later project that has it.
- */
-function refuseGranted(
-  state: ClusterState,
-  { name, prefix }: Pick<Project, 'name' | 'prefix'>,
-  nowMs: number,
-) {
-  const isGranted = ({ grants }: Pick<PeerRecord, 'grants'>) =>
-    grants?.some(({ scope }) => scope.type === 'prefix' && scope.prefix === prefix)
-  const peer = state.peers.find(isGranted)
-  const isInvited = state.tokens.some(
-    one => one.used_by === null && one.expires_ms > nowMs && isGranted(one),
-  )
-  if (!peer && !isInvited) return
-  throw new ShoalError('busy', `project ${name} is granted to ${peer?.name ?? 'a join token'}`, {
-    next: peer
-      ? `withdraw the grant first: shoal peer set ${peer.name} --revoke --project ${name}`
-      : 'revoke that token first: shoal cluster token --list',
-  })
-}
-
-function refuseScheduled(state: ClusterState, name: string): void {
-  const schedule = namedSchedules(state).find(one => one.project === name)
-  if (!schedule) return
-  throw new ShoalError('busy', `schedule ${schedule.name} selects the volumes of project ${name}`, {
-    why: 'it would no longer protect them',
-    next: `remove it first: shoal schedule remove ${schedule.name}`,
-  })
 }
 
 function refuseCollision(state: ClusterState, { name, prefix }: Pick<Project, 'name' | 'prefix'>) {

@@ -2,7 +2,6 @@
 // takes the steps of plan.ts until the old peer is gone, so the task survives any restart.
 import { ShoalError } from '../../../common/errors.ts'
 import type { Loop, Loops } from '../../../common/loop.ts'
-import { proposeAll, revise } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type Command, updatePeer } from '../../../data/command.ts'
 import { withDocument } from '../../../data/documents.ts'
@@ -49,18 +48,16 @@ export class Replacements {
    *   `refused` if a lock keeps the default policy from shrinking.
    */
   async begin(name: string, successor: string, isDryRun: boolean): Promise<StartedReplacement> {
-    await this.#cluster.catchUp()
-    const first = await this.#cluster.state()
-    let { effects } = planStart(first, name, successor)
-    if (!isDryRun) {
-      const why = 'a lock protects the replicas that the default policy has gained'
-      await revise(this.#cluster, 'placement', state => {
-        const plan = planStart(state, name, successor)
-        effects = plan.effects
-        return plan.commands
-      }).catch(explainLock(first, why))
+    const why = 'a lock protects the replicas that the default policy has gained'
+    const explain = explainLock(await this.#cluster.state(), why)
+    const start = (state: ClusterState) => {
+      const { effects, commands } = planStart(state, name, successor)
+      return {
+        writes: isDryRun ? [] : commands,
+        reply: () => ({ task: replacementTaskId(name), effects }),
+      }
     }
-    return { task: replacementTaskId(name), effects }
+    return this.#cluster.change(start).catch(explain)
   }
 
   /**
@@ -78,7 +75,7 @@ export class Replacements {
     }
     const { name, state: before } = find(await this.#cluster.state())
     const run = () =>
-      revise(this.#cluster, 'placement', state => {
+      this.#cluster.change(state => {
         const old = find(state)
         const undrain = old.state === 'draining' ? [updatePeer(old.id, { state: 'in' })] : []
         const forget = recordDrain(state, { kind: 'peer', id: old.id }, false)
@@ -102,14 +99,14 @@ export class Replacements {
       const progress = progressOf(state, replacement)
       const guard = write(state, replacement.old, replacement)
       const [inherited] = inheritedWorkloads(state, replacement.old, replacement.successor)
-      if (!progress) await this.#cluster.propose(write(state, replacement.old, undefined))
+      if (!progress) await this.#cluster.change(write(state, replacement.old, undefined))
       else if (inherited)
-        await proposeAll(this.#cluster, [guard, addPeer(state, inherited, replacement.successor)])
+        await this.#cluster.change([guard, addPeer(state, inherited, replacement.successor)])
       else if (progress.step.type === 'drain')
-        await proposeAll(this.#cluster, [guard, updatePeer(replacement.old, { state: 'draining' })])
-      // This command cannot be part of a batch. It needs no guard, because a cancellation does not undo it.
+        await this.#cluster.change([guard, updatePeer(replacement.old, { state: 'draining' })])
+      // This needs no guard, because a cancellation does not undo it.
       else if (progress.step.type === 'give_up')
-        await this.#cluster.propose({ type: 'give_up_disks', disks: progress.step.disks })
+        await this.#cluster.change({ type: 'give_up_disks', disks: progress.step.disks })
       else if (progress.step.type === 'remove')
         await this.#peers.remove(progress.old.name, { force: false, allow_degraded: false }, [
           guard,

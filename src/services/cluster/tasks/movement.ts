@@ -6,7 +6,6 @@ import type { Clock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { ProgressMeter } from '../../../common/progress-meter.ts'
 import { formatSize } from '../../../common/units.ts'
-import { proposeAll } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { Command } from '../../../data/command.ts'
 import { availableDisks, noObservations } from '../../../data/presence.ts'
@@ -105,7 +104,7 @@ export class Movement {
   /** Pauses or resumes the movement of healthy data. Rebuilds have a pause of their own. */
   async pause(isPaused: boolean): Promise<void> {
     const unchanged = { per_disk: null, per_peer: null, total: null }
-    await this.#cluster.propose({ type: 'set_movement', paused: isPaused, ...unchanged })
+    await this.#cluster.change({ type: 'set_movement', paused: isPaused, ...unchanged })
   }
 
   /** Changes the given limits and returns the resulting settings. */
@@ -116,7 +115,7 @@ export class Movement {
       commands.push({ type: 'set_movement', paused: null, per_disk, per_peer, total })
     if (disk_rate !== null || peer_rate !== null)
       commands.push({ type: 'set_move_rates', disk_rate, peer_rate })
-    await proposeAll(this.#cluster, commands)
+    await this.#cluster.change(commands)
     return this.limits()
   }
 

@@ -15,7 +15,7 @@ import {
   refuseIrreversible,
 } from '../../../state/conversion.ts'
 import { pendingConversions, waitingVolumes } from '../../../state/documents/pending-conversions.ts'
-import { WipeOrders } from '../../../state/documents/wipes.ts'
+import { orderWipe } from '../../../state/documents/wipes.ts'
 import type { PlacementService } from '../planning/placement-service.ts'
 import type { Replacements } from '../replacement/replacements.ts'
 import { allSweeps } from '../sweeps.ts'
@@ -74,7 +74,7 @@ export class TaskControl {
       return this.show(rebalanceId)
     }
     const target = pausableTask(await this.#cluster.state(), task)
-    await this.#cluster.propose({ type: 'pause_task', task: target, is_paused: isPaused })
+    await this.#cluster.change({ type: 'pause_task', task: target, is_paused: isPaused })
     // A sweep that was nearly complete may have finished meanwhile.
     return this.show(target.kind === 'rebuild' ? rebuildId : id).catch(thrown => {
       if (!(thrown instanceof ShoalError && thrown.code === 'not_found')) throw thrown
@@ -107,14 +107,15 @@ export class TaskControl {
     if (waiting) {
       return {
         effect: `${waiting.name} keeps its key and its policy, but not the snapshots that have been deleted`,
-        run: () => pendingConversions.update(this.#cluster, String(waiting.id), () => undefined),
+        run: () =>
+          this.#cluster.change(pendingConversions.edit(String(waiting.id), () => undefined)),
       }
     }
     const wiping = volumesWithWipeTask(state).find(one => `convert-${one.name}` === task.id)
     if (wiping) {
       return {
         effect: `${wiping.name} keeps its new key, but its old blocks stay readable on the disks`,
-        run: () => new WipeOrders(this.#cluster).set(wiping.id, 'cancelled'),
+        run: () => this.#cluster.change(now => orderWipe(now, wiping.id, 'cancelled')),
       }
     }
     const sweep = allSweeps(state).find(one => one.id === task.id)
@@ -123,8 +124,7 @@ export class TaskControl {
     if (sweep.kind === 'flatten') {
       return {
         effect: `${name} remains a clone, and keeps the data that has been copied`,
-        run: () =>
-          this.#cluster.propose({ type: 'cancel_task', task: { kind: 'flatten', volume } }),
+        run: () => this.#cluster.change({ type: 'cancel_task', task: { kind: 'flatten', volume } }),
       }
     }
     if (sweep.kind !== 'convert') throw notCancellable(task)
@@ -132,7 +132,7 @@ export class TaskControl {
     return {
       effect: describeReturn(state, sweep.volume),
       run: async () => {
-        await this.#cluster.propose(cancelConversion(sweep.volume))
+        await this.#cluster.change(cancelConversion(sweep.volume))
         refuseIfFinished(await this.#cluster.state(), sweep.volume)
       },
     }
@@ -161,7 +161,7 @@ export class TaskControl {
     const task = { kind: 'scrub', disk, scrub: running.order } as const
     return {
       effect: 'the scrub ends without a result, and that of a volume does so on all disks',
-      run: () => this.#cluster.propose({ type: 'cancel_task', task }),
+      run: () => this.#cluster.change({ type: 'cancel_task', task }),
     }
   }
 }

@@ -4,7 +4,6 @@
 import { sleep } from '../../../common/clock.ts'
 import { type ErrorCode, ShoalError } from '../../../common/errors.ts'
 import { parseHostPort } from '../../../common/host-port.ts'
-import { proposeAll } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { Command } from '../../../data/command.ts'
 import {
@@ -38,7 +37,7 @@ import { isShare } from '../../../state/exports/workloads.ts'
 import { isTrusted } from '../../../state/grants.ts'
 import { findVolume, volumeWithId } from '../../../state/lookups.ts'
 import { findPeer } from '../../cluster/membership/peers.ts'
-import { assignCommand, deleteCommand, isApplied, updateCommand } from '../changes.ts'
+import { assignCommand, deleteCommand, updateCommand } from '../changes.ts'
 import { fenceWaitMs, isLeaving, stopLimitMs } from '../plan.ts'
 import { probeSource } from '../servers/file-server.ts'
 import { socketsOn } from '../sockets.ts'
@@ -144,7 +143,7 @@ export class Lifecycle {
     })
   }
 
-  /** Replaces the settings, and repeats that if they have changed concurrently. */
+  /** Replaces the settings. `change` runs in a transaction. */
   async update<S extends Service = NvmeExport>(
     volume: number,
     change: (found: Found<S>) => Settings | Promise<Settings>,
@@ -155,10 +154,7 @@ export class Lifecycle {
   }
 
   async #revise(volume: number, decide: (found: Found<Service>) => Promise<Command[]>) {
-    for (;;) {
-      const commands = await decide(await this.#current(volume))
-      if (await isApplied(proposeAll(this.cluster, commands))) return
-    }
+    await this.cluster.change(async () => decide(await this.#current(volume)))
   }
 
   /**
@@ -366,8 +362,8 @@ export class Lifecycle {
       throw new ShoalError('conflict', message, { next: 'repeat the command' })
     })
     // If this fails, the document ends with its volume.
-    await networkViews
-      .update(this.cluster, service.identity, () => undefined)
+    await this.cluster
+      .change(networkViews.edit(service.identity, () => undefined))
       .catch(() => undefined)
   }
 

@@ -110,11 +110,10 @@ export class NvmeExports {
     }
     const settings = { candidates, protocol, is_enabled: false }
     const identity = systemRandom.hex(16)
-    await this.#lifecycle.cluster.propose({
-      type: 'create_service',
-      volume: volume.id,
-      identity,
-      settings,
+    await this.#lifecycle.cluster.change(now => {
+      refuseIfAttached(now, findVolume(now, request.volume))
+      checkHosts(now, request.hosts)
+      return { type: 'create_service', volume: volume.id, identity, settings }
     })
     const wanted = { ...settings, is_enabled: request.enabled ?? true }
     const found = (await this.#lifecycle.launch(volume.id, wanted, isChoice)) as Found

@@ -6,7 +6,6 @@ import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
 import { systemRandom } from '../../../common/random.ts'
 import { formatSize } from '../../../common/units.ts'
-import { revise } from '../../../data/batches.ts'
 import { writeCommands } from '../../../data/documents.ts'
 import { isUpgraded, requireUpgrade } from '../../../data/level.ts'
 import type { ClusterState } from '../../../data/state.ts'
@@ -144,7 +143,7 @@ export class Shares {
     const settings = { candidates, protocol: { ...spec, access: [], share }, is_enabled: false }
     const record = newWorkload(systemRandom.hex(16), settings)
     try {
-      await revise(cluster, 'workloads', state => {
+      await cluster.change(state => {
         requireUnclaimed(state, request.name)
         refuseIfAddressTaken(state, address)
         return writeCommands([workloadWrite(state, record, record)])
@@ -160,7 +159,7 @@ export class Shares {
     } catch (thrown) {
       // This is rejected if the share still exists.
       if (request.size !== null)
-        await cluster.propose({ type: 'delete_volume', volume }).catch(() => null)
+        await cluster.change({ type: 'delete_volume', volume }).catch(() => null)
       throw thrown
     }
   }
@@ -345,7 +344,7 @@ function newSettings(state: ClusterState, request: NewShare) {
       next: 'shoal share list',
     })
   if (!existing && size === null)
-    throw new ShoalError('usage', `there is no volume ${name}`, {
+    throw new ShoalError('not_found', `there is no volume ${name}`, {
       next: 'create it with --size SIZE',
     })
   if (existing && size === null) requireUnclaimed(state, name)

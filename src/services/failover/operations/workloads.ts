@@ -4,7 +4,6 @@ import { systemClock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
 import { systemRandom } from '../../../common/random.ts'
-import { revise } from '../../../data/batches.ts'
 import { writeCommands } from '../../../data/documents.ts'
 import { type ClusterState, peerName } from '../../../data/state.ts'
 import { isAwaited, switchExport } from '../../../state/exports/awaited-addresses.ts'
@@ -105,7 +104,7 @@ export class Workloads {
   async create(request: NewWorkload) {
     const identity = systemRandom.hex(16)
     let created!: Workload
-    await revise(this.#lifecycle.cluster, 'workloads', state => {
+    await this.#lifecycle.cluster.change(state => {
       const protocol = newSettings(state, request)
       const named = [...new Set(request.peers)]
       const peers = named.length > 0 ? named : possibleCandidates(state).map(one => one.name)

@@ -7,7 +7,6 @@ import { invariant } from '../../../common/invariant.ts'
 import type { Log } from '../../../common/log.ts'
 import { mutant } from '../../../common/mutants.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import { transact } from '../../../data/documents.ts'
 import { attachmentOn, type ClusterState, peerName } from '../../../data/state.ts'
 import {
   isShare,
@@ -223,7 +222,7 @@ export class WorkloadServer implements Server {
   /** Rule W1. @throws ShoalError `busy` while the workload may be running on another peer. */
   async #claim(): Promise<void> {
     const { host, cluster, selfId, clock, holdMs } = this.#init
-    await transact(cluster, state => {
+    await cluster.change(state => {
       const { record, startMs } = this.#standing(state)
       if (clock.monotonicMs() < startMs) {
         const former = peerName(state, record.holder!.peer)
@@ -291,11 +290,12 @@ export class WorkloadServer implements Server {
     const { profile } = host
     if (!profile || this.#isPublishing || isDeepStrictEqual(known.profile, profile)) return
     this.#isPublishing = true
-    void transact(cluster, state => {
-      const record = this.#recordIn(state)
-      if (record?.holder?.peer !== selfId()) return []
-      return [workloadWrite(state, record, { ...record, profile })]
-    })
+    void cluster
+      .change(state => {
+        const record = this.#recordIn(state)
+        if (record?.holder?.peer !== selfId()) return []
+        return [workloadWrite(state, record, { ...record, profile })]
+      })
       .catch(err => log.debug({ err }, 'failed to record the profile of a service'))
       .finally(() => {
         this.#isPublishing = false
@@ -336,7 +336,7 @@ export class WorkloadServer implements Server {
     const needsUpdate = (record: Workload | undefined): record is Workload =>
       record?.holder?.peer === peer || (this.#failedStart !== null && record?.holder === null)
     if (needsUpdate(this.#recordIn(await cluster.state())))
-      await transact(cluster, state => {
+      await cluster.change(state => {
         const record = this.#recordIn(state)
         if (!needsUpdate(record)) return []
         const failures = this.#failuresAfter(record, peer)

@@ -8,7 +8,12 @@ import { checkHealthCode } from '../../../common/health-codes.ts'
 import { checkName } from '../../../common/names.ts'
 import type { Random } from '../../../common/random.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import type { AlertChannel, AlertsRecord, AlertTargetRecord } from '../../../data/state.ts'
+import type {
+  AlertChannel,
+  AlertsRecord,
+  AlertTargetRecord,
+  ClusterState,
+} from '../../../data/state.ts'
 import { checkChannel, describeChannel, describeFailures } from './channels.ts'
 import { messageOf, summarize } from './message.ts'
 import type { AlertTargetSchema } from './schemas.ts'
@@ -55,16 +60,23 @@ export class Alerts {
   async addTarget(wanted: NewAlertTarget): Promise<AlertTargetView> {
     const name = checkName('alert target', wanted.name)
     const channel = checkChannel(channelOf(wanted))
-    const { alerts } = await this.#cluster.state()
-    if (alerts.targets.some(one => one.name === name)) {
-      throw new ShoalError('exists', `alert target ${name} already exists`, {
-        next: `choose another name, or remove it first: shoal alert target remove ${name}`,
-      })
+    const refuseTaken = ({ alerts }: ClusterState) => {
+      if (alerts.targets.some(one => one.name === name)) {
+        throw new ShoalError('exists', `alert target ${name} already exists`, {
+          next: `choose another name, or remove it first: shoal alert target remove ${name}`,
+        })
+      }
     }
+    refuseTaken(await this.#cluster.state())
     const sealed = await this.#init.urls.seal(channel)
     const target = { name, channel: sealed, severity: wanted.severity, failure: null }
-    await this.#cluster.propose({ type: 'add_alert_target', target })
-    return targetView(alerts, target)
+    return this.#cluster.change(state => {
+      refuseTaken(state)
+      return {
+        writes: { type: 'add_alert_target', target },
+        reply: after => targetView(after.state.alerts, target),
+      }
+    })
   }
 
   /**
@@ -82,8 +94,10 @@ export class Alerts {
   }
 
   async removeTarget(name: string): Promise<void> {
-    const { channel } = findTarget((await this.#cluster.state()).alerts, name)
-    await this.#cluster.propose({ type: 'remove_alert_target', name })
+    const channel = await this.#cluster.change(state => {
+      const { channel } = findTarget(state.alerts, name)
+      return { writes: { type: 'remove_alert_target', name }, reply: () => channel }
+    })
     await this.#init.urls.forget(channel)
   }
 
@@ -102,7 +116,7 @@ export class Alerts {
     const failure = describeFailures(await urls.deliver(channel, message))
     const isRetried = targetView(state.alerts, target).pending > 0
     if (failure === null && target.failure !== null && !isRetried && state.reachable)
-      await this.#cluster.propose({
+      await this.#cluster.change({
         type: 'record_alert_delivery',
         target: name,
         notification: test.id,
@@ -144,7 +158,7 @@ export class Alerts {
     const { silences } = (await this.#cluster.state()).alerts
     const isSilenced = silences.some(one => one.code === request.code)
     if (request.code !== null && !isSilenced) checkHealthCode(request.code)
-    await this.#cluster.propose({ type: 'silence_alerts', ...request })
+    await this.#cluster.change({ type: 'silence_alerts', ...request })
     return (await this.list()).silences
   }
 }

@@ -1,11 +1,13 @@
 // Seals and opens the URLs of alert targets, and gives new senders their copies. The boxes open only with a
 // peer's own key, so they work without a quorum and survive a cluster recovery. `Alerts` and the
 // dispatcher deliver through it.
+import { isDeepStrictEqual } from 'node:util'
 import { ShoalError } from '../../../common/errors.ts'
 import type { Loop, Loops } from '../../../common/loop.ts'
 import type { Random } from '../../../common/random.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { DocumentWrite } from '../../../data/command.ts'
+import { isUpgraded } from '../../../data/level.ts'
 import type { AlertChannel, ClusterState } from '../../../data/state.ts'
 import {
   alertSenders,
@@ -60,7 +62,7 @@ export class SealedUrls {
     const copies = await this.#copiesFor(keys, channel.url, {})
     const id = this.#init.random.hex(16)
     const sealed = { copies, created_ms: await this.#cluster.nowMs() }
-    await sealedUrls.update(this.#cluster, id, () => sealed)
+    await this.#cluster.change(sealedUrls.edit(id, () => sealed))
     return withReference(channel, id)
   }
 
@@ -79,7 +81,7 @@ export class SealedUrls {
   /** Deletes the document of a target that has been removed. */
   async forget(channel: AlertChannel): Promise<void> {
     const id = referenceOf(channel)
-    if (id !== null) await sealedUrls.update(this.#cluster, id, () => undefined)
+    if (id !== null) await this.#cluster.change(sealedUrls.edit(id, () => undefined))
   }
 
   /** Sends an alert to a target as the cluster state records it, after decrypting its URL. */
@@ -100,15 +102,35 @@ export class SealedUrls {
   async pass(): Promise<void> {
     const state = await this.#cluster.state(stateAgeMsMax)
     if (!state.reachable || state.removed || state.duplicate) return
-    const writes = await this.#keyWrites(state)
-    for (const [id, sealed] of sealedUrls.all(state)) {
-      const next = await this.#revise(state, id, sealed)
-      if (next !== sealed) writes.push(sealedUrls.write(state, id, next))
+    const decide = async (now: ClusterState) => {
+      const writes = await this.#keyWrites(now)
+      for (const [id, sealed] of sealedUrls.all(now)) {
+        const next = await this.#revise(now, id, sealed)
+        if (next !== sealed) writes.push(sealedUrls.write(now, id, next))
+      }
+      return writes
     }
-    if (writes.length === 0) return
-    await this.#cluster.propose({ type: 'write_documents', writes }).catch(thrown => {
-      // Another holder was faster. The next pass does what is left.
-      if (!(thrown instanceof ShoalError) || thrown.data?.code !== 'stale') throw thrown
+    if ((await decide(state)).length > 0) await this.#cluster.change(decide)
+    if (state.is_leader && isUpgraded(state)) await this.#sealOldUrl(state)
+  }
+
+  /** Seals a URL that release 1.0 has stored in the clear. Replacing its target would drop waiting alerts. */
+  async #sealOldUrl(state: ClusterState): Promise<void> {
+    const findOld = ({ alerts }: ClusterState) =>
+      alerts.targets.find(
+        ({ name, channel }) =>
+          referenceOf(channel) === null &&
+          alerts.notifications.every(one => !one.pending.includes(name)),
+      )
+    const old = findOld(state)
+    if (!old) return
+    const channel = await this.seal(old.channel)
+    await this.#cluster.change(now => {
+      if (!isDeepStrictEqual(findOld(now), old)) return []
+      return [
+        { type: 'remove_alert_target', name: old.name },
+        { type: 'add_alert_target', target: { ...old, channel } },
+      ]
     })
   }
 

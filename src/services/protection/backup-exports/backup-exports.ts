@@ -104,7 +104,7 @@ export class BackupExports {
       })
     const mayHaveClients = record.peer !== selfId() || this.#sockets.get(id)?.socket.hasClients
     if (mayHaveClients && !force) throw inUseError(state, record)
-    await backupExports.update(cluster, id, () => undefined)
+    await cluster.change(backupExports.edit(id, () => undefined))
     this.#close(id)
   }
 
@@ -133,14 +133,16 @@ export class BackupExports {
    */
   async #add(id: string, record: BackupExport): Promise<void> {
     const { cluster } = this.#context
-    await backupExports.update(cluster, id, (_, state) => {
-      if (this.#own(state).length < exportsPerPeerMax) return record
-      throw new ShoalError('busy', `this peer already exports ${exportsPerPeerMax} backups`, {
-        next: 'remove one of those in "shoal backup status", or use another voter',
-      })
-    })
+    await cluster.change(
+      backupExports.edit(id, (_, state) => {
+        if (this.#own(state).length < exportsPerPeerMax) return record
+        throw new ShoalError('busy', `this peer already exports ${exportsPerPeerMax} backups`, {
+          next: 'remove one of those in "shoal backup status", or use another voter',
+        })
+      }),
+    )
     await this.#serve(id, record).catch(async thrown => {
-      await backupExports.update(cluster, id, () => undefined)
+      await cluster.change(backupExports.edit(id, () => undefined))
       throw thrown
     })
   }
@@ -157,13 +159,13 @@ export class BackupExports {
       const isOwn = record.peer === selfId()
       const hasLostPeer = state.peers.every(one => one.id !== record.peer)
       const hasLostMount = isOwn && record.mount && record.mount.boot !== currentBoot()
-      if (hasLostPeer || hasLostMount) await backupExports.update(cluster, id, () => undefined)
+      if (hasLostPeer || hasLostMount) await cluster.change(backupExports.edit(id, () => undefined))
       else if (isOwn) await this.#serve(id, record)
     }
     for (const [id, record] of this.#own(state)) {
       const error = this.#errors.get(id)
       if (error !== record.error)
-        await backupExports.update(cluster, id, known => known && withError(known, error))
+        await cluster.change(backupExports.edit(id, known => known && withError(known, error)))
     }
     return Infinity
   }

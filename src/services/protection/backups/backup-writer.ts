@@ -6,7 +6,6 @@ import { ShoalError, toShoalError } from '../../../common/errors.ts'
 import { invariant } from '../../../common/invariant.ts'
 import { scheduleLabel } from '../../../common/labels.ts'
 import { mutant } from '../../../common/mutants.ts'
-import { proposeAll } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { BackupStep, Command } from '../../../data/command.ts'
 import {
@@ -178,15 +177,17 @@ export class BackupWriter {
     }
     const { identity, name } = snapshot
     const { is_full, limit } = queuedBackupOf(snapshot)!
-    await proposeAll(cluster, [
-      // This fails if the snapshot has been deleted meanwhile, as a cancellation does.
-      { type: 'set_labels', volume: job.volume, snapshot: snapshot.id, changes: {} },
-      backupStep(job, { step: 'request', request: { is_full, limit } }),
-      backupStep(job, { step: 'start', identity, name }),
-    ]).catch(async thrown => {
-      const state = await cluster.state()
-      if (queuedSnapshots(state, job).some(one => one.id === snapshot.id)) throw thrown
-    })
+    await cluster
+      .change([
+        // This fails if the snapshot has been deleted meanwhile, as a cancellation does.
+        { type: 'set_labels', volume: job.volume, snapshot: snapshot.id, changes: {} },
+        backupStep(job, { step: 'request', request: { is_full, limit } }),
+        backupStep(job, { step: 'start', identity, name }),
+      ])
+      .catch(async thrown => {
+        const state = await cluster.state()
+        if (queuedSnapshots(state, job).some(one => one.id === snapshot.id)) throw thrown
+      })
   }
 
   /** Queues a snapshot for the `request` of a job, which a run leaves behind if it loses its own. */
@@ -259,7 +260,7 @@ export class BackupWriter {
       await this.#expire(retentionOf(now, current), archive, newest)
     // The backup is complete, and the next one repeats a check that has failed.
     await checkReuse(cluster, archive, { id: job.volume, name: id.volume }).catch(() => undefined)
-    await cluster.propose(backupStep(job, { step: 'finish', identity: run.identity }))
+    await cluster.change(backupStep(job, { step: 'finish', identity: run.identity }))
   }
 
   /**
@@ -306,10 +307,7 @@ export class BackupWriter {
       const successor = { ...request, target: job.target, freeze: false, isManual: true }
       await queueBackups(this.#context, [volume], successor)
     }
-    await proposeAll(
-      cluster,
-      steps.map(one => backupStep(job, one)),
-    )
+    await cluster.change(steps.map(one => backupStep(job, one)))
   }
 
   /**
@@ -322,7 +320,7 @@ export class BackupWriter {
     if (!job.base || (await archive.backups(name)).some(isListed)) return
     const backup = missingBackup(state, job, archive.name, await archive.backups(null))
     if (backup === null) return
-    await this.#context.cluster.propose({
+    await this.#context.cluster.change({
       type: 'record_event',
       severity: 'warn',
       code: 'backup_missing',
@@ -341,7 +339,7 @@ export class BackupWriter {
       await expireBackups(cluster, archive, newest, rules)
     } catch (thrown) {
       const message = `old backups of ${newest.volume} in ${archive.name} were not deleted: ${toShoalError(thrown).message}`
-      await cluster.propose({
+      await cluster.change({
         type: 'record_event',
         severity: 'warn',
         code: 'backup_retention_failed',

@@ -4,12 +4,12 @@
 import { ShoalError, toShoalError } from '../../../common/errors.ts'
 import { checkName, checkNewVolumeName, isSnapshotName } from '../../../common/names.ts'
 import { systemRandom } from '../../../common/random.ts'
-import { proposeAll, revise } from '../../../data/batches.ts'
 import type { CommandOf } from '../../../data/command.ts'
-import { transact, writeCommands } from '../../../data/documents.ts'
+import { writeCommands } from '../../../data/documents.ts'
 import type { ClusterState, RestoreSource, VolumeRecord } from '../../../data/state.ts'
 import { isActive, isEncrypted, policyName } from '../../../data/state.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
+import type { Decision } from '../../../data/transaction.ts'
 import { backupJobs, idleJob, queuedSnapshots } from '../../../state/backup-queue.ts'
 import { isRehearsing } from '../../../state/documents/cluster-restore.ts'
 import { newKey, plaintextError } from '../../../state/keys.ts'
@@ -24,7 +24,7 @@ import {
 } from '../../../state/schedules/records.ts'
 import { ownBackupSchedule } from '../../../state/schedules/short-forms.ts'
 import { reservedVolumes, volumeById } from '../../../state/sites.ts'
-import { createVolumes } from '../../volume/settings.ts'
+import { createVolumes, type VolumeCreation } from '../../volume/settings.ts'
 import { checkSize, choosePolicy, refuseTaken } from '../../volume/volumes.ts'
 import type { SiteContext } from '../jobs/job.ts'
 import type { Archive, Chain } from './archive.ts'
@@ -158,6 +158,9 @@ export interface NewRestore extends BackupSelector {
   dry_run?: boolean
 }
 
+/** What `Backups.cancel` has ended. */
+type Cancelled = { cancelled: 'restore' | 'restore_in_place' | 'notice' | 'backup' }
+
 /** The backup service. Its methods throw `not_found` for an unknown volume, target or backup. */
 export class Backups {
   readonly #context: SiteContext
@@ -208,19 +211,25 @@ export class Backups {
     signal?: AbortSignal,
   ): Promise<{ snapshot: string }> {
     const { cluster } = this.#context
+    const check = (state: ClusterState) => {
+      const volumes = names.map(name => findVolume(state, name))
+      refuseUnfit(findTarget(state, target), null)
+      refuseReserved(state, volumes)
+      return volumes
+    }
     const state = await cluster.state()
-    const volumes = names.map(name => findVolume(state, name))
-    refuseUnfit(findTarget(state, target), null)
-    refuseReserved(state, volumes)
+    const volumes = check(state)
     const jobs = state.sites.backups.filter(
       job => job.target === target && volumes.some(one => one.id === job.volume),
     )
     const request = { target, is_full: full, limit, freeze, isManual: true }
-    const snapshot = await queueBackups(this.#context, volumes, request, signal)
+    const snapshot = await cluster.provided(check, () =>
+      queueBackups(this.#context, volumes, request, signal),
+    )
     const retry = { step: 'report', status: { progress: null, error: null } } as const
     const retries = jobs.filter(job => job.status.error).map(job => backupStep(job, retry))
     // The backups are queued, and a job also retries by itself.
-    await proposeAll(cluster, retries).catch(() => undefined)
+    await cluster.change(retries).catch(() => undefined)
     return { snapshot }
   }
 
@@ -234,8 +243,9 @@ export class Backups {
     const { id } = findVolume(await cluster.state(), volume)
     const full_every_ms = wanted.full_every_ms ?? defaultFullEveryMs(rulesOf(wanted))
     const short = { ...rulesOf(wanted), full_every_ms, limit: wanted.limit }
-    // The removal of the target revises the same subject.
-    await revise(cluster, `backup target ${destination.target}`, state => {
+
+    await cluster.change(state => {
+      findVolume(state, volume)
       refuseUnfit(findTarget(state, destination.target), wanted.every_ms)
       return writeCommands(scheduleWrites(state, ownBackupSchedule(id, destination, short)))
     })
@@ -284,7 +294,7 @@ export class Backups {
       })
     }
     await refuseUnrecordedEnd(state, own, () => this.#targets.open(target))
-    await transact(this.#context.cluster, now => removalWrites(now, scheduleKey(own)))
+    await this.#context.cluster.change(now => removalWrites(now, scheduleKey(own)))
   }
 
   async status(): Promise<{
@@ -306,39 +316,37 @@ export class Backups {
    * it has ended.
    * @throws ShoalError `denied` if such a restore is outside `scope`, whereas other backups just continue.
    */
-  async cancel(
-    name: string,
-    scope: JobScope = () => true,
-  ): Promise<{ cancelled: 'restore' | 'restore_in_place' | 'notice' | 'backup' }> {
+  async cancel(name: string, scope: JobScope = () => true): Promise<Cancelled> {
     const { cluster } = this.#context
-    const state = await cluster.state()
-    const { id } = findJobOwner(state, name)
-    const restore = state.sites.restores.find(one => one.volume === id)
-    if (restore) {
-      const joint = jointRestores(state, restore)
-      requireRestoresIn(scope, state, joint)
-      await proposeAll(
-        cluster,
-        joint.map(one => restoreStep(one.volume, { step: 'cancel' })),
-      )
-      if (restore.is_done) return { cancelled: 'notice' }
-      return { cancelled: restore.in_place ? 'restore_in_place' : 'restore' }
-    }
-    const own = backupJobs(state).filter(one => one.volume === id && scope(name, one.target))
-    const jobs = own.filter(one => one.current || one.request)
-    const queued = own
-      .flatMap(job => queuedSnapshots(state, job))
-      .filter(one => one.state === 'sealed')
-    if (jobs.length + queued.length === 0)
-      throw new ShoalError('not_found', `no backup or restore of ${name} is running`, {
-        next: 'shoal backup status',
-      })
-    const snapshots = queued.map((one): [number, number] => [id, one.id])
-    await proposeAll(cluster, [
-      ...(snapshots.length > 0 ? [{ type: 'delete_snapshots', snapshots } as const] : []),
-      ...jobs.map(job => backupStep(job, { step: 'cancel' })),
-    ])
-    return { cancelled: 'backup' }
+
+    return cluster.change((state): Decision<Cancelled> => {
+      const { id } = findJobOwner(state, name)
+      const restore = state.sites.restores.find(one => one.volume === id)
+      if (restore) {
+        const joint = jointRestores(state, restore)
+        requireRestoresIn(scope, state, joint)
+        const kind = restore.in_place ? 'restore_in_place' : 'restore'
+        return {
+          writes: joint.map(one => restoreStep(one.volume, { step: 'cancel' })),
+          reply: () => ({ cancelled: restore.is_done ? 'notice' : kind }),
+        }
+      }
+      const own = backupJobs(state).filter(one => one.volume === id && scope(name, one.target))
+      const jobs = own.filter(one => one.current || one.request)
+      const queued = own
+        .flatMap(job => queuedSnapshots(state, job))
+        .filter(one => one.state === 'sealed')
+      if (jobs.length + queued.length === 0)
+        throw new ShoalError('not_found', `no backup or restore of ${name} is running`, {
+          next: 'shoal backup status',
+        })
+      const snapshots = queued.map((one): [number, number] => [id, one.id])
+      const writes = [
+        ...(snapshots.length > 0 ? [{ type: 'delete_snapshots', snapshots } as const] : []),
+        ...jobs.map(job => backupStep(job, { step: 'cancel' })),
+      ]
+      return { writes, reply: () => ({ cancelled: 'backup' }) }
+    })
   }
 
   /**
@@ -484,10 +492,10 @@ export class Backups {
       const isLast = job.target === target && job.base && identities.has(job.base.identity)
       const isScheduled = isLast && schedulesIn(state)(job).length > 0
       if (!isScheduled || !isActive(volumeById(state, job.volume))) continue
-      await cluster.propose(backupStep(job, { step: 'release' }))
+      await cluster.change(backupStep(job, { step: 'release' }))
       // A group is captured again as a whole.
       for (const { name, group } of backupSchedulesIn(state)(job))
-        if (group) await scheduleProgress.update(cluster, name, () => undefined)
+        if (group) await cluster.change(scheduleProgress.edit(name, () => undefined))
     }
   }
 
@@ -594,7 +602,10 @@ export class Backups {
         isCompressed: volume.is_compressed,
       })
     if (!dry_run)
-      await cluster.propose({ type: 'start_restore_in_place', volume: volume.id, source, in_place })
+      await cluster.change(current => {
+        planInPlace(current, name, content, now)
+        return { type: 'start_restore_in_place', volume: volume.id, source, in_place }
+      })
     return destinationOf(volume.name, in_place)
   }
 
@@ -609,24 +620,25 @@ export class Backups {
   ): Promise<void> {
     const { cluster } = this.#context
     const { name, size_bytes, policy, key } = volume
-    const state = await cluster.state()
-    const target = findTarget(state, source.target)
-    const isRehearsal = isRehearsing(state, source.target, writerOf(source.chain))
-    const restored = {
-      name,
-      isEncrypted: Boolean(key),
-      original: source.volume,
-      target,
-      isRehearsal,
+    const decide = (state: ClusterState): VolumeCreation => {
+      const target = findTarget(state, source.target)
+      const isRehearsal = isRehearsing(state, source.target, writerOf(source.chain))
+      const restored = {
+        name,
+        isEncrypted: Boolean(key),
+        original: source.volume,
+        target,
+        isRehearsal,
+      }
+      return {
+        command: { type: 'start_restore', volume, source },
+        size_bytes,
+        policy,
+        settings: restoredSettings(saved, restored),
+        completion: id => labelAndScheduleCommands(state, saved, id, restored),
+      }
     }
-    await createVolumes(cluster, {
-      command: { type: 'start_restore', volume, source },
-      size_bytes,
-      policy,
-      settings: restoredSettings(saved, restored),
-      completion: id => labelAndScheduleCommands(state, saved, id, restored),
-      discard: id => cluster.propose(restoreStep(id, { step: 'cancel' })),
-    })
+    await createVolumes(cluster, decide, id => cluster.change(restoreStep(id, { step: 'cancel' })))
   }
 
   async #find(selector: BackupSelector): Promise<{ archive: Archive; all: Entry[]; id: Entry }> {

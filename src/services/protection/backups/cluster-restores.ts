@@ -4,7 +4,6 @@
 import { ShoalError } from '../../../common/errors.ts'
 import { systemRandom } from '../../../common/random.ts'
 import type { DocumentWrite } from '../../../data/command.ts'
-import { transact } from '../../../data/documents.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import {
   type ClusterRestoreProgress,
@@ -46,15 +45,17 @@ export class ClusterRestores {
   async start(request: ClusterRestoreRequest): Promise<ClusterRestoreRecord> {
     const progress: ClusterRestoreProgress = { state: 'running', done: 0, total: 0, problems: [] }
     const record = { id: systemRandom.hex(8), request, ...progress, error: null }
-    await clusterRestores.update(this.#context.cluster, latestRestore, (old, state) => {
-      findTarget(state, request.target)
-      const isSame =
-        old?.request.target === request.target && old.request.cluster === request.cluster
-      if (!old || isSame || !isUnderWay(old)) return record
-      throw new ShoalError('busy', `another rebuild from ${old.request.target} is running`, {
-        next: `wait for it, or end it: shoal task cancel ${clusterRestoreId}`,
-      })
-    })
+    await this.#context.cluster.change(
+      clusterRestores.edit(latestRestore, (old, state) => {
+        findTarget(state, request.target)
+        const isSame =
+          old?.request.target === request.target && old.request.cluster === request.cluster
+        if (!old || isSame || !isUnderWay(old)) return record
+        throw new ShoalError('busy', `another rebuild from ${old.request.target} is running`, {
+          next: `wait for it, or end it: shoal task cancel ${clusterRestoreId}`,
+        })
+      }),
+    )
     return record
   }
 
@@ -65,7 +66,7 @@ export class ClusterRestores {
 
   /** Forgets the rebuild. The restores that it has started continue. */
   async cancel(): Promise<void> {
-    await clusterRestores.update(this.#context.cluster, latestRestore, () => undefined)
+    await this.#context.cluster.change(clusterRestores.edit(latestRestore, () => undefined))
   }
 
   jobs(state: ClusterState): Job[] {
@@ -80,7 +81,7 @@ export class ClusterRestores {
         .slice(0, problemsMax)
         .map(one => ({ ...one, why: one.why.slice(0, textLengthMax).toWellFormed() }))
       const fields = { ...progress, problems, error: null }
-      await clusterRestores.update(cluster, latestRestore, old => withFields(old, fields))
+      await cluster.change(clusterRestores.edit(latestRestore, old => withFields(old, fields)))
     }
     const job: Job = {
       id: clusterRestoreId,
@@ -109,7 +110,7 @@ export class ClusterRestores {
   async #releaseSchedules(): Promise<void> {
     const { cluster } = this.#context
     for (const key of withheldSchedules.all(await cluster.state()).keys())
-      await transact(cluster, state => releaseWrites(state, key))
+      await cluster.change(state => releaseWrites(state, key))
   }
 }
 

@@ -34,7 +34,7 @@ export class DamageLog {
     await this.#archive.notes.add(backup, note).catch(() => undefined)
     const state = await this.#cluster.state()
     if (this.#isRecorded(state, backup)) return
-    await this.#cluster.propose({ type: 'mark_backup', backup, is_damaged: true }).catch(thrown => {
+    await this.#cluster.change({ type: 'mark_backup', backup, is_damaged: true }).catch(thrown => {
       // A full list has raised the alert already.
       if (thrown.data?.code !== 'limit') throw thrown
     })
@@ -53,7 +53,7 @@ export class DamageLog {
     if (notes.includes('damaged'))
       await this.#archive.notes.remove(backup, text => text === 'damaged').catch(() => undefined)
     if (!notes.includes('differs') && this.#isRecorded(await this.#cluster.state(), backup))
-      await this.#cluster.propose({ type: 'mark_backup', backup, is_damaged: false })
+      await this.#cluster.change({ type: 'mark_backup', backup, is_damaged: false })
   }
 
   /** Returns whether damage has been recorded for the backup itself. */
@@ -85,7 +85,7 @@ export class DamageLog {
     if (mutant('DamageOutlivesDeletion')) return
     for (const backup of damagedIn(await this.#cluster.state(), this.#archive.name))
       if (!listed.some(one => isFrom(one, backup)) && !(await this.#exists(backup)))
-        await this.#cluster.propose({ type: 'mark_backup', backup, is_damaged: false })
+        await this.#cluster.change({ type: 'mark_backup', backup, is_damaged: false })
   }
 
   /**

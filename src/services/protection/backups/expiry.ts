@@ -145,7 +145,7 @@ function isBeingRead(
 }
 
 async function reportExpiry(cluster: ClusterPort, archive: Archive, volume: string, share: string) {
-  await cluster.propose({
+  await cluster.change({
     type: 'record_event',
     severity: 'info',
     code: 'backups_expired',

@@ -3,7 +3,6 @@
 
 import type { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import { transact } from '../../../data/documents.ts'
 import {
   backupPins,
   formerChains,
@@ -68,7 +67,7 @@ export class FindingLog implements Reporter {
     const reason = refusal && (refusal.why ?? refusal.message).slice(0, reasonLengthShown)
     try {
       if (keptVersions.get(await this.#cluster.state(), this.#target) !== reason)
-        await keptVersions.update(this.#cluster, this.#target, () => reason)
+        await this.#cluster.change(keptVersions.edit(this.#target, () => reason))
     } catch {
       return
     }
@@ -123,7 +122,7 @@ export class FindingLog implements Reporter {
 
   /** Deletes the documents of a target that has been removed. */
   async forget(): Promise<void> {
-    await transact(this.#cluster, state => [
+    await this.#cluster.change(state => [
       targetFindings.write(state, this.#target, undefined),
       keptVersions.write(state, this.#target, undefined),
       upkeeps.write(state, this.#target, undefined),
@@ -152,7 +151,7 @@ export class FindingLog implements Reporter {
       if (!(await this.#update(merge))) return
       if (state.events.some(one => one.message === message)) return
       const subject = `backup target ${this.#target}`
-      await this.#cluster.propose({
+      await this.#cluster.change({
         type: 'record_event',
         severity: 'warn',
         code,
@@ -164,11 +163,13 @@ export class FindingLog implements Reporter {
     }
   }
 
-  #update(change: (known: Findings) => Findings): Promise<boolean> {
-    return targetFindings.update(this.#cluster, this.#target, known => {
-      const next = change({ ...none, ...known })
-      return Object.values(next).some(all => all.length > 0) ? next : undefined
-    })
+  #update(change: (known: Findings) => Findings): Promise<unknown> {
+    return this.#cluster.change(
+      targetFindings.edit(this.#target, known => {
+        const next = change({ ...none, ...known })
+        return Object.values(next).some(all => all.length > 0) ? next : undefined
+      }),
+    )
   }
 }
 

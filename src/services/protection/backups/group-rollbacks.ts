@@ -2,7 +2,6 @@
 // (docs/internals/backups.md). Their restores begin in one batch, and `Restorer` ends them in another.
 // Until then, no volume can be used.
 import { systemRandom } from '../../../common/random.ts'
-import { proposeAll } from '../../../data/batches.ts'
 import type { Command } from '../../../data/command.ts'
 import type { SiteContext } from '../jobs/job.ts'
 import type { Backups } from './backups.ts'
@@ -81,7 +80,7 @@ export class GroupRollbacks {
       })
       views.push({ ...checked, snapshot: `${volume.name}@${savedName}` })
     }
-    await proposeAll(cluster, commands)
+    await cluster.change(commands)
     return views
   }
 }

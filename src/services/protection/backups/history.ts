@@ -4,7 +4,6 @@
 
 import { isSameHistory, type Origin } from '../../../common/lineage.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import { transact } from '../../../data/documents.ts'
 import { type ClusterState, isActive, isRecycled, type VolumeRecord } from '../../../data/state.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
 import { formerChains } from '../../../state/documents/backup-records.ts'
@@ -170,7 +169,7 @@ export class FormerChains {
     await this.check(volume)
     const ends = new Map(former.filter(isConfirmed).map(one => [one.chain, idOf(one)]))
     const next = ends.size > 0 ? [...ends.values()].slice(0, chainsMax) : undefined
-    await formerChains.update(this.#cluster, key, () => next, volume.id)
+    await this.#cluster.change(formerChains.edit(key, () => next, volume.id))
   }
 
   /** Reports the recorded chains of a volume that have lost backups. */
@@ -216,7 +215,7 @@ export class FormerChains {
           const volume = Number(key.split('/')[1])
           return formerChains.write(state, key, left.length > 0 ? left : undefined, volume)
         })
-    if (changesIn(await this.#cluster.state()).length > 0) await transact(this.#cluster, changesIn)
+    if (changesIn(await this.#cluster.state()).length > 0) await this.#cluster.change(changesIn)
   }
 
   #keyOf({ id }: VolumeRecord): string {

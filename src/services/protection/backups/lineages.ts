@@ -44,5 +44,5 @@ export async function inheritLineage(
     all.findLast(
       one => one.chain === source.chain && one.sequence <= source.sequence && one.lineage,
     ) ?? {}
-  if (lineage) await inheritedLineages.update(cluster, String(volume), () => lineage, volume)
+  if (lineage) await cluster.change(inheritedLineages.edit(String(volume), () => lineage, volume))
 }

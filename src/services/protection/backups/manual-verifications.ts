@@ -1,7 +1,7 @@
 // Records the verifications that an operator's request runs, so that every peer lists them as tasks. Unlike
 // a job, such a verification ends with its request, so its record expires unless it is renewed.
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import { Collection, transact } from '../../../data/documents.ts'
+import { Collection } from '../../../data/documents.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import { type SiteContext, whileTicking } from '../jobs/job.ts'
 
@@ -60,7 +60,7 @@ async function replace(
   record: ManualVerification | undefined,
 ): Promise<void> {
   const nowMs = await cluster.nowMs()
-  await transact(cluster, state => {
+  await cluster.change(state => {
     const expired = [...records.all(state)].filter(
       ([other, one]) => other !== name && !isCurrent(one, nowMs),
     )

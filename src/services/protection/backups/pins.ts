@@ -56,10 +56,12 @@ export class Pins {
   }
 
   async #record(at: Position, isPinned: boolean): Promise<void> {
-    await backupPins.update(this.#cluster, this.#keyOf(at), (known = []) => {
-      const pins = [...known.filter(one => one !== pinOf(at)), ...(isPinned ? [pinOf(at)] : [])]
-      return pins.length > 0 ? pins.sort() : undefined
-    })
+    await this.#cluster.change(
+      backupPins.edit(this.#keyOf(at), (known = []) => {
+        const pins = [...known.filter(one => one !== pinOf(at)), ...(isPinned ? [pinOf(at)] : [])]
+        return pins.length > 0 ? pins.sort() : undefined
+      }),
+    )
   }
 
   #keyOf({ volume }: Position): string {

@@ -6,7 +6,6 @@ import { ShoalError, toShoalError } from '../../../common/errors.ts'
 import { mutant } from '../../../common/mutants.ts'
 import { timeStamp } from '../../../common/names.ts'
 import { formatSize } from '../../../common/units.ts'
-import { proposeAll } from '../../../data/batches.ts'
 import type { Command, RestoreStep } from '../../../data/command.ts'
 import type { ClusterState, PlannedSnapshot, RestoreJobRecord } from '../../../data/state.ts'
 import { unwrap } from '../../../native.ts'
@@ -147,13 +146,13 @@ export class Restorer {
     await sessions.run(signal, async transfer => {
       const opened = jobExport(this.#context, transfer)
       for (const { volume, source } of members) {
-        await cluster.propose(restoreStep(volume, { step: 'open', export: opened }))
+        await cluster.change(restoreStep(volume, { step: 'open', export: opened }))
         await inheritLineage(cluster, archive, source, volume)
       }
       const ends = members.map(({ volume, position, missing }) =>
         restoreStep(volume, { step: 'advance', transfer, position, missing, is_done: true }),
       )
-      await proposeAll(cluster, ends)
+      await cluster.change(ends)
     })
   }
 
@@ -171,14 +170,14 @@ export class Restorer {
   async #endTest({ volume, source }: RestoreJobRecord, failure: string | null): Promise<void> {
     const { cluster } = this.#context
     const what = `the test restore of ${fullName(source.target, source)}`
-    await cluster.propose({
+    await cluster.change({
       type: 'record_event',
       severity: failure ? 'warn' : 'info',
       code: failure ? 'test_restore_failed' : 'test_restore_passed',
       subject: `backup target ${source.target}`,
       message: failure ? `${what} has failed: ${failure.slice(0, 250)}` : `${what} has passed`,
     })
-    await cluster.propose(restoreStep(volume, { step: 'cancel' }))
+    await cluster.change(restoreStep(volume, { step: 'cancel' }))
   }
 
   /** Takes a snapshot of a restore in place, unless an earlier attempt has. */
@@ -194,7 +193,7 @@ export class Restorer {
     const record = volumeById(state, volume)
     if (snapshotWith(record, identity)) return
     refuseFullIndex(state, record.policy, await readIndexUsage(cluster))
-    await awaitSealed(cluster, await cluster.propose(restoreStep(volume, step)), signal)
+    await awaitSealed(cluster, await cluster.change(restoreStep(volume, step)), signal)
   }
 
   async #restore({ volume, source, in_place }: RestoreJobRecord, attempt: Attempt): Promise<void> {
@@ -204,7 +203,7 @@ export class Restorer {
     await new DamageLog(cluster, archive).addGaps(source, chain)
     if (in_place) await this.#takeSnapshot(volume, in_place.saved, { step: 'save' }, attempt.signal)
     await sessions.run(attempt.signal, async transfer => {
-      await cluster.propose(
+      await cluster.change(
         restoreStep(volume, { step: 'open', export: jobExport(this.#context, transfer) }),
       )
       // No earlier attempt can advance any more, so this position is the final one.
@@ -215,10 +214,10 @@ export class Restorer {
         const { position, missing } = job
         return restoreStep(volume, { step: 'advance', transfer, position, missing, is_done })
       }
-      const advance = (is_done: boolean) => cluster.propose(progress(is_done))
+      const advance = (is_done: boolean) => cluster.change(progress(is_done))
       if (interruptsCopy(state, [volume])) {
         Object.assign(job, { position: [0, 0], missing: [] })
-        await proposeAll(cluster, [startCopy(state, [volume]), progress(false)])
+        await cluster.change([startCopy(state, [volume]), progress(false)])
       }
       const target = { socket: socketPath, name }
       await whileTicking(

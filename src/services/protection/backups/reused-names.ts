@@ -17,8 +17,8 @@ export async function checkReuse(
   const where = `${archive.name}/${name}`
   const message = `${where} has backups of an earlier volume, so a restore needs @SNAPSHOT and --all skips it; compare them with "shoal backup list -o wide", and delete them when they are no longer needed`
   if (reusedNames.get(await cluster.state(), where) === id) return
-  await reusedNames.update(cluster, where, () => id, id)
-  await cluster.propose({
+  await cluster.change(reusedNames.edit(where, () => id, id))
+  await cluster.change({
     type: 'record_event',
     severity: 'warn',
     code: 'backup_name_reused',
@@ -36,7 +36,7 @@ export async function recheckReuse(
   const where = `${archive.name}/${name}`
   if (reusedNames.get(await cluster.state(), where) === undefined) return
   if (displacedIn(await archive.backups(name))) return
-  await reusedNames.update(cluster, where, () => undefined)
+  await cluster.change(reusedNames.edit(where, () => undefined))
 }
 
 /** Checks in a target's new place the names that were on record in the state `before` its move. */

@@ -5,7 +5,6 @@ import { isDeepStrictEqual } from 'node:util'
 import { ShoalError } from '../../../common/errors.ts'
 import type { Loop, Loops } from '../../../common/loop.ts'
 import { systemRandom } from '../../../common/random.ts'
-import { revise } from '../../../data/batches.ts'
 import type { Command } from '../../../data/command.ts'
 import { Collection } from '../../../data/documents.ts'
 import { isUpgraded } from '../../../data/level.ts'
@@ -109,7 +108,7 @@ export class TargetSecretStore {
     if (!isMember || state.sites.targets.length === 0 || !holdersOf(state).includes(self)) return
     if (!sealingKeys.get(state, `${self}`)) {
       const key = await this.#ownKey()
-      await sealingKeys.update(cluster, `${self}`, () => key)
+      await cluster.change(sealingKeys.edit(`${self}`, () => key))
     }
     for (const target of state.sites.targets) {
       const copies = copiesOf(state, target.name)
@@ -125,7 +124,7 @@ export class TargetSecretStore {
     const copies = await this.#copiesFor(state, key, old)
     // Another holder may have been faster, or the target may have been replaced.
     const change = (now: KeyCopies | undefined) => (isDeepStrictEqual(now, old) ? copies : now)
-    await innerKeys.update(this.#context.cluster, target, change)
+    await this.#context.cluster.change(innerKeys.edit(target, change))
   }
 
   async #convert(state: ClusterState, target: BackupTargetRecord): Promise<void> {
@@ -137,7 +136,7 @@ export class TargetSecretStore {
     if (!own) return
     const expected = [target.sealed]
     await this.store(own, async (sealed, copies) => {
-      await revise(this.#context.cluster, `backup target ${target.name}`, now => {
+      await this.#context.cluster.change(now => {
         const found = now.sites.targets.find(one => one.name === target.name)
         if (!found || !expected.includes(found.sealed)) return []
         const replacement: Command = { type: 'set_backup_target', target: { ...found, sealed } }

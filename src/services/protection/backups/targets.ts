@@ -8,7 +8,6 @@ import { type Clock, systemClock } from '../../../common/clock.ts'
 import { formatInterval } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
-import { revise } from '../../../data/batches.ts'
 import type { Command } from '../../../data/command.ts'
 import {
   type BackupPlace,
@@ -17,16 +16,14 @@ import {
   isActive,
   isEncrypted,
 } from '../../../data/state.ts'
-import { backupJobs, hasWork, queuedSnapshots } from '../../../state/backup-queue.ts'
+import { backupJobs, hasWork } from '../../../state/backup-queue.ts'
 import { exportsFrom } from '../../../state/documents/backup-exports.ts'
 import { upkeeps } from '../../../state/documents/backup-records.ts'
-import { projects } from '../../../state/documents/projects.ts'
 import { lockInForceMs } from '../../../state/schedules/obligations.ts'
 import {
   allSchedules,
   backupSchedulesIn,
   scheduleProgress,
-  titleOf,
 } from '../../../state/schedules/records.ts'
 import { endpointOf, urlOf, volumeById } from '../../../state/sites.ts'
 import { checkCertificates } from '../../credentials/certificates.ts'
@@ -113,26 +110,10 @@ export class Targets {
     const name = checkName('target', wanted.name)
     const place = parsePlace(wanted)
     const state = await cluster.state()
-    const { targets } = state.sites
-    const replaced = targets.find(one => one.name === name)
+    const replaced = state.sites.targets.find(one => one.name === name)
     const versioning = parseVersioning(state, place, wanted, replaced)
-    if (replaced && !wanted.replace) {
-      throw new ShoalError('exists', `backup target ${name} already exists`, {
-        next: 'to change its address or its credentials, repeat the command with --replace',
-      })
-    }
-    const twin = targets.find(
-      one =>
-        one.name !== name &&
-        (one.as_of_ms ?? null) === versioning.as_of_ms &&
-        urlOf(one.place) === urlOf(place) &&
-        endpointOf(one.place) === endpointOf(place),
-    )
-    if (twin)
-      throw new ShoalError('exists', `${wanted.url} is backup target ${twin.name}`, {
-        next: 'use that one, or choose another prefix',
-      })
-    if (wanted.key === null) refuseDroppingKey(state, name)
+    const check = (now: ClusterState) => refuseTakenPlace(now, wanted, place, versioning.as_of_ms)
+    check(state)
     const own = {
       s3: credentialsOf(place, wanted),
       key: wanted.key === null ? null : parseAgeKey(wanted.key).toString('hex'),
@@ -148,8 +129,10 @@ export class Targets {
     const hasMoved = replaced && !(isSame && endpointOf(replaced.place) === endpointOf(place))
     const moved = hasMoved ? await archive.manifests.names('manifests/') : null
     if (moved) refuseLeavingExports(state, name, moved)
-    await this.secrets.store(own, (sealed, copies) =>
-      this.#save({ ...target, sealed }, copies, wanted, keptAs),
+    await cluster.provided(check, () =>
+      this.secrets.store(own, (sealed, copies) =>
+        this.#save({ ...target, sealed }, copies, wanted, keptAs),
+      ),
     )
     if (replaced) await this.#reportShorterLock(replaced, target)
     // The findings on record are about another place, or about an earlier target of this name.
@@ -170,9 +153,7 @@ export class Targets {
     const state = await cluster.state()
     const target = findUnencrypted(state, name)
     if (choice.key === null) {
-      await revise(cluster, `backup target ${name}`, now => [
-        markDeclined(now, findUnencrypted(now, name).name, true),
-      ])
+      await cluster.change(now => [markDeclined(now, findUnencrypted(now, name).name, true)])
       return { ...targetView(state, target), earlier: null }
     }
     parseAgeKey(choice.key)
@@ -195,9 +176,9 @@ export class Targets {
     copies: KeyCopies | undefined,
     { encrypt }: KeyChoice,
     keptAs?: string,
-  ): Promise<void> {
+  ): Promise<unknown> {
     const { name, as_of_ms } = target
-    return revise(this.#context.cluster, `backup target ${name}`, state => {
+    return this.#context.cluster.change(state => {
       const isNew = state.sites.targets.every(one => one.name !== name)
       const verification = isNew && as_of_ms === null ? startDefaultVerification(state, name) : []
       const isChosen = isNew || target.is_encrypted || encrypt === false
@@ -228,10 +209,10 @@ export class Targets {
       .filter(job => isActive(volumeById(state, job.volume)) && schedulesOf(job).length > 0)
     if (jobs.length === 0) return
     for (const { volume } of jobs)
-      await cluster.propose({ type: 'change_backup', volume, target, change: { step: 'release' } })
+      await cluster.change({ type: 'change_backup', volume, target, change: { step: 'release' } })
     for (const { name, group } of new Set(jobs.flatMap(schedulesOf)))
-      if (group) await scheduleProgress.update(cluster, name, () => undefined)
-    await cluster.propose({
+      if (group) await cluster.change(scheduleProgress.edit(name, () => undefined))
+    await cluster.change({
       type: 'record_event',
       severity: 'warn',
       code: 'backup_missing',
@@ -248,7 +229,7 @@ export class Targets {
     const now = lock_ms
       ? `now for ${formatInterval(lock_ms)}`
       : 'now its locks are no longer extended'
-    await this.#context.cluster.propose({
+    await this.#context.cluster.change({
       type: 'record_event',
       severity: 'warn',
       code: 'backup_lock_reduced',
@@ -264,8 +245,8 @@ export class Targets {
 
   /** Forgets a target, and leaves its objects. @throws ShoalError `not_found`; `busy`. */
   async remove(name: string): Promise<void> {
-    await revise(this.#context.cluster, `backup target ${name}`, state => {
-      refuseIfNeeded(state, findTarget(state, name))
+    await this.#context.cluster.change(state => {
+      findTarget(state, name)
       return [
         { type: 'remove_backup_target', name },
         markDefault(state, name, false),
@@ -343,6 +324,35 @@ function accessOf(place: BackupPlace, s3: S3Access | null): Omit<NewPlace, 'url'
   }
 }
 
+/** Refuses a name or a place that another target has, and the loss of a key. */
+function refuseTakenPlace(
+  state: ClusterState,
+  wanted: NewTarget,
+  place: BackupPlace,
+  asOfMs: number | null,
+): void {
+  const { name } = wanted
+  const { targets } = state.sites
+  const replaced = targets.find(one => one.name === name)
+  if (replaced && !wanted.replace) {
+    throw new ShoalError('exists', `backup target ${name} already exists`, {
+      next: 'to change its address or its credentials, repeat the command with --replace',
+    })
+  }
+  const twin = targets.find(
+    one =>
+      one.name !== name &&
+      (one.as_of_ms ?? null) === asOfMs &&
+      urlOf(one.place) === urlOf(place) &&
+      endpointOf(one.place) === endpointOf(place),
+  )
+  if (twin)
+    throw new ShoalError('exists', `${wanted.url} is backup target ${twin.name}`, {
+      next: 'use that one, or choose another prefix',
+    })
+  if (wanted.key === null) refuseDroppingKey(state, name)
+}
+
 /** Checks the key, marks an unused place as a target, and refuses a past time that shows no backup. */
 async function checkContent(archive: Archive, { url, as_of }: NewTarget): Promise<void> {
   if (as_of === undefined) return archive.marker.check(true)
@@ -352,38 +362,6 @@ async function checkContent(archive: Archive, { url, as_of }: NewTarget): Promis
   }
   throw new ShoalError('not_found', `${url} had no backups at ${as_of}`, {
     next: 'choose another time; only a bucket with versioning or object lock keeps deleted objects',
-  })
-}
-
-/**
- * Refuses to remove a target that a schedule, a project or a queued backup needs. The state machine
- * knows nothing of those, and checks only the jobs that it has records of.
- */
-function refuseIfNeeded(state: ClusterState, { name }: BackupTargetRecord): void {
-  const schedule = allSchedules(state).find(one => one.target === name)
-  if (schedule) {
-    const title = titleOf(state, schedule)
-    throw new ShoalError('busy', `backup target ${name} is used by schedule ${title}`, {
-      next: `shoal schedule remove ${title}`,
-    })
-  }
-  const [exported] = exportsFrom(state, name)
-  if (exported) throw exportedError(fullName(name, exported.source))
-  // Its tokens would otherwise get a later target of this name.
-  const project = [...projects.all(state).values()].find(one => one.targets?.includes(name))
-  if (project) {
-    const others = project.targets!.filter(one => one !== name).join(',') || 'none'
-    throw new ShoalError('busy', `backup target ${name} is used by project ${project.name}`, {
-      next: `shoal project set ${project.name} --target ${others}`,
-    })
-  }
-  const job = backupJobs(state).find(
-    one => one.target === name && queuedSnapshots(state, one).length > 0,
-  )
-  if (!job) return
-  const volume = volumeById(state, job.volume).name
-  throw new ShoalError('busy', `a backup of ${volume} to ${name} is waiting`, {
-    next: `wait for it, or abandon it: shoal backup cancel ${volume}`,
   })
 }
 

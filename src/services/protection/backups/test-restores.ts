@@ -107,7 +107,7 @@ export class TestRestores {
     const { block_size, policy } = volume
     const name = `test-restore-${systemRandom.hex(4)}`
     const key = await newKey(cluster, isEncrypted(volume))
-    await cluster.propose({
+    await cluster.change({
       type: 'start_restore',
       volume: { name, size_bytes: to.size_bytes, block_size, policy, ...key },
       source: { target, ...idOf(id), skips_damage: false, digest },
@@ -130,7 +130,7 @@ export class TestRestores {
       const { code, message } = toShoalError(thrown)
       if (code === 'not_found') return
       if (code !== 'no_space') throw thrown
-      await cluster.propose({
+      await cluster.change({
         type: 'record_event',
         severity: 'warn',
         code: 'test_restore_skipped',

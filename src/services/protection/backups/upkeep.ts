@@ -91,7 +91,7 @@ export class TargetUpkeep {
     const mirrors = target.is_encrypted ? savedMirrors(state) : []
     const configuration = { cluster: state.name, volumes, document, mirrors }
     await ownConfigurations(state, archive).save(configuration, await cluster.nowMs())
-    await cluster.propose(this.#patch(await cluster.state(), target, { saved_ms, saved_digest }))
+    await cluster.change(this.#patch(await cluster.state(), target, { saved_ms, saved_digest }))
   }
 
   /**
@@ -136,7 +136,7 @@ export class TargetUpkeep {
       [...needed, ...pinned].sort((one, other) => one.sequence - other.sequence),
     )
     signal.throwIfAborted()
-    await cluster.propose(
+    await cluster.change(
       this.#patch(await cluster.state(), target, { locks: { until_ms, lock_ms } }),
     )
   }

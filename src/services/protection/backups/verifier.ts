@@ -4,7 +4,6 @@
 import type { Static } from 'typebox'
 import { sleep } from '../../../common/clock.ts'
 import { timeStamp } from '../../../common/names.ts'
-import { revise } from '../../../data/batches.ts'
 import type { Command, VerifyStep } from '../../../data/command.ts'
 import type { ClusterState, VerifyJobRecord, VerifySchedule } from '../../../data/state.ts'
 import { verifyDueMs, verifyJobId, volumeById } from '../../../state/sites.ts'
@@ -67,7 +66,7 @@ export class Verifier {
 
   /** Sets or removes the periodic verification of a target. @throws ShoalError `not_found`. */
   async schedule(target: string, schedule: VerifySchedule | null): Promise<void> {
-    await revise(this.#context.cluster, `backup target ${target}`, state => {
+    await this.#context.cluster.change(state => {
       findTarget(state, target)
       return [verifyStep(target, { step: 'schedule', schedule }), markDefault(state, target, false)]
     })
@@ -154,7 +153,7 @@ export class Verifier {
     const checkpoint = async () => {
       const { position } = reading
       if (position === recorded || attempt.signal.aborted) return
-      await cluster.propose(verifyStep(job.target, { step: 'advance', position }))
+      await cluster.change(verifyStep(job.target, { step: 'advance', position }))
       recorded = position
       attempt.hasAdvanced = true
     }
@@ -176,7 +175,7 @@ export class Verifier {
       await new FormerChains(cluster, archive).check(volumeById(state, volume))
     await refuseMissing(state, jobs, archive)
     attempt.signal.throwIfAborted()
-    await cluster.propose(verifyStep(job.target, { step: 'finish' }))
+    await cluster.change(verifyStep(job.target, { step: 'finish' }))
   }
 
   /** Reads the parts in the order of their keys, at `limit` bytes per second, and moves the position. */

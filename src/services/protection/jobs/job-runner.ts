@@ -161,7 +161,9 @@ export class JobRunner {
     if (this.#isPublishing || isDeepStrictEqual(fullQueues.get(state, name) ?? {}, full)) return
     this.#isPublishing = true
     const value = Object.keys(full).length > 0 ? full : undefined
-    const isWritten = await fullQueues.update(this.#cluster, name, () => value).catch(() => false)
+    const isWritten = await this.#cluster
+      .change(fullQueues.edit(name, () => value))
+      .catch(() => false)
     this.#isPublishing = false
     if (isWritten) this.wake()
   }
@@ -190,7 +192,7 @@ export class JobRunner {
     let recorded = job.status
     const record = async (status: JobStatus) => {
       if (stop.signal.aborted || JSON.stringify(status) === JSON.stringify(recorded)) return
-      await this.#cluster.propose(await job.report(status))
+      await this.#cluster.change(await job.report(status))
       recorded = status
     }
     const recordProgress = async () => {

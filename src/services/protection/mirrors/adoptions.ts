@@ -101,7 +101,7 @@ export class Adoptions {
     // A secondary of release 1.2 does not report the time.
     const isOlder = (report.base_ms ?? Infinity) <= Date.parse(wanted.restored_from)
     const is_paused = report.summary.base !== null && !isOlder
-    await cluster.propose({
+    await cluster.change({
       type: 'create_mirror',
       name,
       key: saved.key,

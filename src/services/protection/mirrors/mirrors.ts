@@ -5,7 +5,6 @@ import { createHash } from 'node:crypto'
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
 import { refuseUnfinishedMove } from '../../../common/unfinished-moves.ts'
-import { revise } from '../../../data/batches.ts'
 import type { Command, MirrorStep } from '../../../data/command.ts'
 import type { ClusterState, MirrorRecord, VolumeRecord } from '../../../data/state.ts'
 import { isEncrypted } from '../../../data/state.ts'
@@ -19,7 +18,7 @@ import { defaultRetention, type MirrorView, mirrorView } from './mirror-view.ts'
 import { forgetSuccessor } from './partner-ids.ts'
 import { setDecrypt } from './plain-copies.ts'
 import { findRemote, type Remotes } from './remotes.ts'
-import { revisionOf, stepOf } from './sender.ts'
+import { stepOf } from './sender.ts'
 
 /** A mirror to create. `limit` is in bytes per second, and `policy` names one of the remote. */
 export interface NewMirror {
@@ -90,7 +89,7 @@ export class Mirrors {
           next: next && `there: ${next}`,
         })
       })
-    await forgetSuccessor(cluster, ids[0]!)
+
     const creation: Command = {
       type: 'create_mirror',
       name,
@@ -100,10 +99,20 @@ export class Mirrors {
       volumes: { role: 'primary', volumes: ids },
       settings: { every_ms, limit, keep: defaultRetention, is_paused: false },
     }
-    await revise(cluster, revisionOf({ name }), now => [
-      setDecrypt(now, ids, wanted.decrypt === true),
-      creation,
-    ])
+    await cluster.change(now => {
+      for (const one of wanted.volumes) findVolume(now, one)
+      findRemote(now, wanted.remote)
+      refuseUnavailable(
+        now,
+        name,
+        ids.map(id => volumeById(now, id)),
+      )
+      return [
+        forgetSuccessor(now, ids[0]!),
+        setDecrypt(now, ids, wanted.decrypt === true),
+        creation,
+      ]
+    })
     return this.show(name)
   }
 
@@ -120,7 +129,7 @@ export class Mirrors {
 
   async set(name: string, changes: MirrorChanges): Promise<MirrorView> {
     const keep = changes.keep?.map((tier): [number, number] => [tier.period_ms, tier.count])
-    await revise(this.#context.cluster, revisionOf({ name }), async () => {
+    await this.#context.cluster.change(async () => {
       const { state, mirror } = await this.#find(name)
       const old = mirror.settings
       const settings = {
@@ -142,14 +151,15 @@ export class Mirrors {
    * @throws ShoalError `conflict` on a secondary, or while it is paused.
    */
   async sync(name: string): Promise<MirrorView> {
-    const { mirror } = await this.#find(name)
-    if (mirror.state.role === 'secondary') {
-      throw new ShoalError('conflict', `this is the secondary of mirror ${name}`, {
-        next: `run the command at cluster ${mirror.partner_name}`,
-      })
-    }
-    refusePaused(mirror)
-    return this.#apply(mirror, { step: 'request' })
+    return this.#apply(name, mirror => {
+      if (mirror.state.role === 'secondary') {
+        throw new ShoalError('conflict', `this is the secondary of mirror ${name}`, {
+          next: `run the command at cluster ${mirror.partner_name}`,
+        })
+      }
+      refusePaused(mirror)
+      return { step: 'request' }
+    })
   }
 
   /**
@@ -158,16 +168,17 @@ export class Mirrors {
    * @throws ShoalError `conflict` unless this side is the only primary.
    */
   async restartPoint(name: string): Promise<MirrorView> {
-    const { mirror } = await this.#find(name)
-    const { role, current, is_diverged } = mirror.state
-    if (role === 'demoting') {
-      throw new ShoalError('conflict', `mirror ${name} is sending its last point`, {
-        next: `to write to its volumes again: shoal mirror promote ${name} --force`,
-      })
-    }
-    refusePaused(mirror)
-    if (role === 'primary' && current && !is_diverged)
-      await this.#apply(mirror, { step: 'abandon', drops_base: false })
+    await this.#apply(name, mirror => {
+      const { role, current, is_diverged } = mirror.state
+      if (role === 'demoting') {
+        throw new ShoalError('conflict', `mirror ${name} is sending its last point`, {
+          next: `to write to its volumes again: shoal mirror promote ${name} --force`,
+        })
+      }
+      refusePaused(mirror)
+      const isSending = role === 'primary' && current && !is_diverged
+      return isSending ? { step: 'abandon', drops_base: false } : null
+    })
     return this.sync(name)
   }
 
@@ -176,17 +187,18 @@ export class Mirrors {
    * @throws ShoalError `busy` while a volume is attached; `conflict`.
    */
   async demote(name: string): Promise<MirrorView> {
-    const { state, mirror } = await this.#find(name)
-    if (mirror.state.role === 'demoting') return this.sync(name)
-    if (mirror.state.role !== 'primary') return this.show(name)
-    refusePaused(mirror)
-    if (mirror.state.is_diverged) {
-      throw new ShoalError('conflict', `cluster ${mirror.partner_name} is a primary too`, {
-        next: `to let this side yield: shoal mirror demote ${name} --force`,
-      })
-    }
-    for (const id of mirror.volumes) refuseIfAttached(state, volumeById(state, id))
-    return this.#apply(mirror, { step: 'demote' })
+    return this.#apply(name, (mirror, state) => {
+      if (!['primary', 'demoting'].includes(mirror.state.role)) return null
+      refusePaused(mirror)
+      if (mirror.state.role === 'demoting') return { step: 'request' }
+      if (mirror.state.is_diverged) {
+        throw new ShoalError('conflict', `cluster ${mirror.partner_name} is a primary too`, {
+          next: `to let this side yield: shoal mirror demote ${name} --force`,
+        })
+      }
+      for (const id of mirror.volumes) refuseIfAttached(state, volumeById(state, id))
+      return { step: 'demote' }
+    })
   }
 
   /**
@@ -194,30 +206,28 @@ export class Mirrors {
    * @throws ShoalError `would_lose_data` unless it was handed over or `force` is set.
    */
   async promote(name: string, force: boolean): Promise<MirrorView> {
-    const { mirror } = await this.#find(name)
-    const { role, base, is_handed_over } = mirror.state
-    if (role === 'primary') return this.show(name)
-    if (role === 'secondary' && !base) {
-      throw new ShoalError('conflict', `mirror ${name} has no complete recovery point yet`, {
-        next: `wait for the first copy, or discard it: shoal mirror delete ${name}`,
-      })
-    }
-    if (!is_handed_over && !force) {
-      throw new ShoalError(
-        'would_lose_data',
-        `cluster ${mirror.partner_name} has not handed over`,
-        {
-          why: 'it may be a primary, with writes that have not arrived here',
-          next: `there: shoal mirror demote ${name}; or if it is lost, here: shoal mirror promote ${name} --force`,
-        },
-      )
-    }
-    const promotion = stepOf(mirror, { step: 'promote', force })
-    // The job of a side that yields may be about to take its snapshots.
-    if (role === 'yielding')
-      await revise(this.#context.cluster, revisionOf(mirror), () => [promotion])
-    else await this.#context.cluster.propose(promotion)
-    return this.#apply(mirror, { step: 'request' })
+    await this.#context.cluster.change(async () => {
+      const { mirror } = await this.#find(name)
+      const { role, base, is_handed_over } = mirror.state
+      if (role === 'primary') return []
+      if (role === 'secondary' && !base) {
+        throw new ShoalError('conflict', `mirror ${name} has no complete recovery point yet`, {
+          next: `wait for the first copy, or discard it: shoal mirror delete ${name}`,
+        })
+      }
+      if (!is_handed_over && !force) {
+        throw new ShoalError(
+          'would_lose_data',
+          `cluster ${mirror.partner_name} has not handed over`,
+          {
+            why: 'it may be a primary, with writes that have not arrived here',
+            next: `there: shoal mirror demote ${name}; or if it is lost, here: shoal mirror promote ${name} --force`,
+          },
+        )
+      }
+      return [stepOf(mirror, { step: 'promote', force }), stepOf(mirror, { step: 'request' })]
+    })
+    return this.show(name)
   }
 
   /**
@@ -225,32 +235,41 @@ export class Mirrors {
    * @throws ShoalError `conflict` unless both sides are primaries; `busy`.
    */
   async resync(name: string): Promise<MirrorView> {
-    const { state, mirror } = await this.#find(name)
-    const { role, base, is_diverged } = mirror.state
-    if (role === 'yielding' || role === 'secondary') return this.show(name)
-    if (!is_diverged) {
-      throw new ShoalError('conflict', `mirror ${name} has not met another primary`, {
-        next: `let the sides meet: shoal mirror sync ${name} --wait; for a planned switch-over: shoal mirror demote ${name}`,
-      })
-    }
-    if (!base) {
-      throw new ShoalError('conflict', `the sides of mirror ${name} have no common point`, {
-        next: `let the other side yield, or start again: shoal mirror delete ${name}`,
-      })
-    }
-    for (const id of mirror.volumes) refuseIfAttached(state, volumeById(state, id))
-    return this.#apply(mirror, { step: 'resync' })
+    return this.#apply(name, (mirror, state) => {
+      const { role, base, is_diverged } = mirror.state
+      if (role === 'yielding' || role === 'secondary') return null
+      if (!is_diverged) {
+        throw new ShoalError('conflict', `mirror ${name} has not met another primary`, {
+          next: `let the sides meet: shoal mirror sync ${name} --wait; for a planned switch-over: shoal mirror demote ${name}`,
+        })
+      }
+      if (!base) {
+        throw new ShoalError('conflict', `the sides of mirror ${name} have no common point`, {
+          next: `let the other side yield, or start again: shoal mirror delete ${name}`,
+        })
+      }
+      for (const id of mirror.volumes) refuseIfAttached(state, volumeById(state, id))
+      return { step: 'resync' }
+    })
   }
 
   /** Removes this side. The other one keeps its data. */
   async delete(name: string): Promise<void> {
-    const { mirror } = await this.#find(name)
-    await this.#context.cluster.propose(stepOf(mirror, { step: 'delete' }))
+    await this.#context.cluster.change(async () =>
+      stepOf((await this.#find(name)).mirror, { step: 'delete' }),
+    )
   }
 
-  async #apply(mirror: MirrorRecord, step: MirrorStep): Promise<MirrorView> {
-    await this.#context.cluster.propose(stepOf(mirror, step))
-    return this.show(mirror.name)
+  async #apply(
+    name: string,
+    decide: (mirror: MirrorRecord, state: ClusterState) => MirrorStep | null,
+  ): Promise<MirrorView> {
+    await this.#context.cluster.change(async () => {
+      const { state, mirror } = await this.#find(name)
+      const step = decide(mirror, state)
+      return step ? stepOf(mirror, step) : []
+    })
+    return this.show(name)
   }
 
   async #find(name: string) {

@@ -1,9 +1,11 @@
 // Knows which cluster has the other side of a mirror. The record of the mirror names the one that has created
 // it, but a rebuilt cluster can adopt that side (docs/internals/mirrors.md).
+
 import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { Collection } from '../../../data/documents.ts'
 import type { ClusterState, MirrorRecord } from '../../../data/state.ts'
+import type { Write } from '../../../data/transaction.ts'
 
 /** The most clusters that are remembered as former partners of one mirror, besides its creator. */
 const formerMax = 16
@@ -43,12 +45,12 @@ export async function recordPartner(
     if (id === partner || former.includes(id)) throw replacedError(name, old.id)
     return { replaces: partner, id, former: [...former, old.id].slice(-formerMax) }
   }
-  await successors.update(cluster, `${volumes[0]}`, replace, volumes[0])
+  await cluster.change(successors.edit(`${volumes[0]}`, replace, volumes[0]))
 }
 
 /** Forgets the successor of an earlier mirror that began with `volume`, before that gets a new mirror. */
-export async function forgetSuccessor(cluster: ClusterPort, volume: number): Promise<void> {
-  await successors.update(cluster, `${volume}`, () => undefined)
+export function forgetSuccessor(state: ClusterState, volume: number): Write {
+  return successors.write(state, `${volume}`, undefined)
 }
 
 /** Returns the error that the replaced cluster shows to its operator. */

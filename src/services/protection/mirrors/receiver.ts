@@ -7,7 +7,6 @@ import { invariant } from '../../../common/invariant.ts'
 import { mutant } from '../../../common/mutants.ts'
 import { checkName, checkNewVolumeName } from '../../../common/names.ts'
 import type { CallerWatch } from '../../../common/roles.ts'
-import { proposeAll } from '../../../data/batches.ts'
 import type { Command, MirrorSummary } from '../../../data/command.ts'
 import { type ClusterState, isEncrypted, type MirrorRecord } from '../../../data/state.ts'
 import { type ChannelOffer, type Transfer, unwrap } from '../../../native.ts'
@@ -75,33 +74,34 @@ export class Receiver {
    */
   async create(wanted: NewReplica, prefix: string): Promise<void> {
     const { cluster } = this.#context
-    const state = await cluster.state()
-    const { key, name, every_ms } = wanted
-    if (state.sites.mirrors.some(one => one.key === key)) return
-    if (state.sites.mirrors.some(one => one.name === name))
-      throw new ShoalError('exists', `mirror ${name} already exists`, {
-        next: 'choose another name',
-      })
-    const policy = choosePolicy(state, wanted.policy).id
-    const volumes = []
-    for (const { name, size, block_size, encrypt } of wanted.volumes) {
-      refuseTaken(state, checkNewVolumeName(`${prefix}${name}`))
-      const fields = {
-        name: `${prefix}${name}`,
-        size_bytes: checkSize(size, block_size),
-        block_size,
-        policy,
+    await cluster.change(async state => {
+      const { key, name, every_ms } = wanted
+      if (state.sites.mirrors.some(one => one.key === key)) return []
+      if (state.sites.mirrors.some(one => one.name === name))
+        throw new ShoalError('exists', `mirror ${name} already exists`, {
+          next: 'choose another name',
+        })
+      const policy = choosePolicy(state, wanted.policy).id
+      const volumes = []
+      for (const { name, size, block_size, encrypt } of wanted.volumes) {
+        refuseTaken(state, checkNewVolumeName(`${prefix}${name}`))
+        const fields = {
+          name: `${prefix}${name}`,
+          size_bytes: checkSize(size, block_size),
+          block_size,
+          policy,
+        }
+        volumes.push({ ...fields, ...(await newKey(cluster, encrypt)) })
       }
-      volumes.push({ ...fields, ...(await newKey(cluster, encrypt)) })
-    }
-    await cluster.propose({
-      type: 'create_mirror',
-      name: checkName('mirror', name),
-      key,
-      partner: wanted.cluster.id,
-      partner_name: wanted.cluster.name,
-      volumes: { role: 'secondary', volumes },
-      settings: { every_ms, limit: null, keep: defaultRetention, is_paused: false },
+      return {
+        type: 'create_mirror',
+        name: checkName('mirror', name),
+        key,
+        partner: wanted.cluster.id,
+        partner_name: wanted.cluster.name,
+        volumes: { role: 'secondary', volumes },
+        settings: { every_ms, limit: null, keep: defaultRetention, is_paused: false },
+      }
     })
   }
 
@@ -112,7 +112,7 @@ export class Receiver {
     const { cluster } = this.#context
     await cluster.catchUp()
     if (mayLearnFrom(findByKey(await cluster.state(), key), theirs))
-      await cluster.propose(stepOf({ key }, { step: 'meet', theirs }))
+      await cluster.change(stepOf({ key }, { step: 'meet', theirs }))
     return reportOf(await cluster.state(), key)
   }
 
@@ -141,10 +141,7 @@ export class Receiver {
         revision++
       }
     }
-    await proposeAll(cluster, [
-      ...commands,
-      stepOf(mirror, { step: 'begin', ...request, revision }),
-    ])
+    await cluster.change([...commands, stepOf(mirror, { step: 'begin', ...request, revision })])
     revision++
     const { overwrites, offsets } = incomingOf(findByKey(await cluster.state(), key), revision)
     return { revision, overwrites, offsets }
@@ -174,7 +171,7 @@ export class Receiver {
     const { point } = incomingOf(mirror, revision)
     if (interruptsCopy(state, mirror.volumes)) throw lossError(state)
     const commit = stepOf(mirror, { step: 'commit', revision, name })
-    await proposeAll(cluster, [expectNoLoss(state, mirror.volumes), commit])
+    await cluster.change([expectNoLoss(state, mirror.volumes), commit])
     if (!(await awaitPoint(this.#context, mirror, point.id, signal))) throw supersededError()
     return reportOf(await cluster.state(), key)
   }
@@ -219,7 +216,7 @@ export class Receiver {
       throw new ShoalError('bad_request', 'the stream does not belong to the announced point')
     invariant(mirror.state.role === 'secondary', 'only a secondary receives a point')
     const advance = (offset: number | null) =>
-      cluster.propose(stepOf(mirror, { step: 'advance', revision, index, offset }))
+      cluster.change(stepOf(mirror, { step: 'advance', revision, index, offset }))
     let recorded = offsets[index] ?? 0
     const checkpoint = async () => {
       let offset = Math.min(transfer.position(), size)
@@ -228,7 +225,7 @@ export class Receiver {
       recorded = Math.max(recorded, offset)
     }
     await sessions.run(signal, async id => {
-      await cluster.propose(
+      await cluster.change(
         stepOf(mirror, { step: 'open', revision, index, export: jobExport(this.#context, id) }),
       )
       const receive = async () =>

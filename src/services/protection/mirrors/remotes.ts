@@ -85,7 +85,7 @@ export class Remotes {
   async #save(remote: Omit<RemoteRecord, 'sealed'>, token: string): Promise<RemoteView> {
     const { cluster, secrets } = this.#context
     await secrets.store({ token }, sealed =>
-      cluster.propose({ type: 'set_remote', remote: { ...remote, sealed } }),
+      cluster.change({ type: 'set_remote', remote: { ...remote, sealed } }),
     )
     return remoteView(await cluster.state(), remote)
   }
@@ -104,17 +104,18 @@ export class Remotes {
    * @throws ShoalError `not_found`; `busy` while a mirror sends to it.
    */
   async remove(name: string): Promise<void> {
-    const state = await this.#context.cluster.state()
-    const { cluster } = findRemote(state, name)
-    const user = state.sites.mirrors.find(
-      one => partnerOf(state, one) === cluster && one.state.role !== 'secondary',
-    )
-    if (user) {
-      throw new ShoalError('busy', `mirror ${user.name} sends to remote ${name}`, {
-        next: `delete it first: shoal mirror delete ${user.name}`,
-      })
-    }
-    await this.#context.cluster.propose({ type: 'remove_remote', name })
+    await this.#context.cluster.change(state => {
+      const { cluster } = findRemote(state, name)
+      const user = state.sites.mirrors.find(
+        one => partnerOf(state, one) === cluster && one.state.role !== 'secondary',
+      )
+      if (user) {
+        throw new ShoalError('busy', `mirror ${user.name} sends to remote ${name}`, {
+          next: `delete it first: shoal mirror delete ${user.name}`,
+        })
+      }
+      return { type: 'remove_remote', name }
+    })
   }
 
   /**

@@ -9,7 +9,6 @@ import { ShoalError } from '../../../common/errors.ts'
 import { mutant } from '../../../common/mutants.ts'
 import { timeStamp } from '../../../common/names.ts'
 import { systemRandom } from '../../../common/random.ts'
-import { revise } from '../../../data/batches.ts'
 import type { Command, MirrorStep } from '../../../data/command.ts'
 import { type ClusterState, isAttached, type MirrorRecord } from '../../../data/state.ts'
 import { type TransferExport, unwrap } from '../../../native.ts'
@@ -48,11 +47,6 @@ import { type Remotes, remoteOf } from './remotes.ts'
 /** Returns the command that applies a step to a mirror. */
 export function stepOf({ key }: Pick<MirrorRecord, 'key'>, change: MirrorStep): Command {
   return { type: 'change_mirror', key, change }
-}
-
-/** Returns the subject of `revise` for the changes of a mirror that must not overtake each other. */
-export function revisionOf({ name }: Pick<MirrorRecord, 'name'>): string {
-  return `mirror ${name}`
 }
 
 /**
@@ -151,7 +145,7 @@ export class Sender {
 
   async #learn(key: string, { summary: theirs }: ReplicaReport): Promise<MirrorRecord> {
     if (mayLearnFrom((await this.#read(key)).mirror, theirs))
-      await this.#context.cluster.propose(stepOf({ key }, { step: 'meet', theirs }))
+      await this.#context.cluster.change(stepOf({ key }, { step: 'meet', theirs }))
     return (await this.#read(key)).mirror
   }
 
@@ -168,7 +162,7 @@ export class Sender {
     const isUnreadable = this.#unreadable.get(key) === current.id && !mirror.state.is_diverged
     if (!isUnreadable && !isAltered(state, mirror, current.id)) return false
     await new LossRecorder(cluster).recordRecovery()
-    await cluster.propose(stepOf(mirror, { step: 'abandon', drops_base: false }))
+    await cluster.change(stepOf(mirror, { step: 'abandon', drops_base: false }))
     return true
   }
 
@@ -193,7 +187,7 @@ export class Sender {
   async #cutPoint(mirror: MirrorRecord, signal: AbortSignal): Promise<void> {
     const { cluster } = this.#context
     const { command } = await this.#planCut(mirror, pointName)
-    await awaitSealed(cluster, await cluster.propose(command), signal)
+    await awaitSealed(cluster, await cluster.change(command), signal)
   }
 
   /**
@@ -203,7 +197,7 @@ export class Sender {
   async #cutDiverged(mirror: MirrorRecord, signal: AbortSignal): Promise<string | null> {
     const { cluster } = this.#context
     const { id, command } = await this.#planCut(mirror, divergedName)
-    await revise(cluster, revisionOf(mirror), state =>
+    await cluster.change(state =>
       findByKey(state, mirror.key).state.role === 'yielding' ? [command] : [],
     )
     return (await awaitPoint(this.#context, mirror, id, signal)) ? id : null
@@ -339,7 +333,7 @@ export class Sender {
       input: JSON.stringify({ name: mirror.name }),
     })
     await history.begin(request)
-    await history.recordOutcome(request, () => cluster.propose(stepOf(mirror, { step: 'resync' })))
+    await history.recordOutcome(request, () => cluster.change(stepOf(mirror, { step: 'resync' })))
   }
 
   async #isUnwritten(mirror: MirrorRecord, base: string, signal: AbortSignal): Promise<boolean> {
@@ -385,7 +379,7 @@ export class Sender {
         return
     }
     const snapshots = spans.map(({ volume, to }): [number, number] => [volume.id, to.id])
-    await this.#context.cluster.propose({ type: 'delete_snapshots', snapshots })
+    await this.#context.cluster.change({ type: 'delete_snapshots', snapshots })
   }
 }
 

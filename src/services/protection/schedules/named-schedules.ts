@@ -6,7 +6,6 @@ import { checkTiming, nextPeriodMs, type Timing, timingInUtc } from '../../../co
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import { transact } from '../../../data/documents.ts'
 import { type ClusterState, isActive } from '../../../data/state.ts'
 import { findProject } from '../../../state/documents/projects.ts'
 import { findVolume } from '../../../state/lookups.ts'
@@ -82,21 +81,25 @@ export class NamedSchedules {
    *   `refused` if it could not capture the volumes that it selects now.
    */
   async set(wanted: NewSchedule, isDryRun: boolean): Promise<NamedScheduleView & ScheduleChange> {
-    const state = await this.#cluster.state()
-    const old = namedSchedules(state).find(one => one.name === wanted.name)
-    const schedule = normalized(withProject(withIds(state, wanted), old))
-    const changed = JSON.stringify(old && normalized(old)) !== JSON.stringify(schedule)
-    if (changed) checkSchedule(state, schedule)
-    const shortens = changed ? shortenedVolumes(state, schedule) : []
-    if (changed && !isDryRun) await transact(this.#cluster, now => scheduleWrites(now, schedule))
-    return { ...viewOf(state, schedule, await this.#cluster.nowMs()), changed, shortens }
+    return this.#cluster.change(async state => {
+      const old = namedSchedules(state).find(one => one.name === wanted.name)
+      const schedule = normalized(withProject(withIds(state, wanted), old))
+      const changed = JSON.stringify(old && normalized(old)) !== JSON.stringify(schedule)
+      if (changed) checkSchedule(state, schedule)
+      const shortens = changed ? shortenedVolumes(state, schedule) : []
+      const nowMs = await this.#cluster.nowMs()
+      return {
+        writes: changed && !isDryRun ? scheduleWrites(state, schedule) : [],
+        reply: after => ({ ...viewOf(after.state, schedule, nowMs), changed, shortens }),
+      }
+    })
   }
 
   /** Removes a schedule if it exists, and keeps its snapshots and backups. */
   async remove(name: string): Promise<{ changed: boolean }> {
     // A volume's own schedule has its own routes, which also settle what the volume is owed.
     if (name.includes('/')) return { changed: false }
-    return { changed: await transact(this.#cluster, state => removalWrites(state, name)) }
+    return { changed: (await this.#cluster.change(state => removalWrites(state, name))) !== null }
   }
 
   /** Lists the protection of all volumes, worst first, or only of the one called `name`. */

@@ -1,23 +1,22 @@
 // Stores what each volume is owed, and lets an admin give that up (docs/internals/backups.md).
 // `obligationsAt` decides. The leader's loop only records its result, so the status never waits for it.
+
 import type { Static } from 'typebox'
 import { formatInterval } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import type { Loop, Loops } from '../../../common/loop.ts'
-import { revise } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { Command, DocumentWrite } from '../../../data/command.ts'
 import { writeCommands, writesPerCommandMax } from '../../../data/documents.ts'
 import { type ClusterState, isActive } from '../../../data/state.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
-import { volumeWithId } from '../../../state/lookups.ts'
+import { findVolume, volumeWithId } from '../../../state/lookups.ts'
 import {
   copiesOf,
   type Obligation,
   obligations,
   obligationsAt,
   released,
-  obligationsSubject as subject,
   type Term,
   volumeNameOf,
 } from '../../../state/schedules/obligations.ts'
@@ -100,7 +99,7 @@ export class Obligations {
     const changesIn = async (now: ClusterState) =>
       changesOf(now, obligationsAt(now, await this.#timeOf(now))).slice(0, writesPerCommandMax)
     if ((await changesIn(state)).length === 0) return false
-    await revise(this.#cluster, subject, async now => writeCommands(await changesIn(now)))
+    await this.#cluster.change(async now => writeCommands(await changesIn(now)))
     return true
   }
 
@@ -119,12 +118,10 @@ export class Obligations {
       open.map(([id]) => id).filter(id => state.volumes.some(one => one.id === id && isActive(one)))
     const views: ReleaseView[] = []
     for (let at = 0; at < wanted.length; at += writesPerCommandMax) {
-      let some: ReleaseView[] = []
-      await revise(this.#cluster, subject, async now => {
+      const some = await this.#cluster.change(async now => {
         const chunk = wanted.slice(at, at + writesPerCommandMax)
         const plan = planRelease(now, await this.#timeOf(now), chunk, isSelected)
-        some = plan.views
-        return dry_run ? [] : plan.commands
+        return { writes: dry_run ? [] : plan.commands, reply: () => plan.views }
       })
       views.push(...some)
     }
@@ -184,8 +181,7 @@ function changesOf(state: ClusterState, next: Map<number, Obligation>): Document
  * by its last name unless another volume has that now.
  */
 function idsOf(state: ClusterState, owed: Map<number, Obligation>, name: string): number[] {
-  const volume = volumeNamed(state, name)
-  if (volume) return [volume.id]
+  if (volumeNamed(state, name)) return [findVolume(state, name).id]
   const deleted = [...owed].filter(([id, one]) =>
     [one.names.at(-1), volumeNameOf(state, id, one)].includes(name),
   )

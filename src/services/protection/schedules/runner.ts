@@ -149,7 +149,7 @@ export class ScheduleRunner {
 
   async #delete(snapshots: [number, number][]): Promise<void> {
     try {
-      await this.#context.cluster.propose({ type: 'delete_snapshots', snapshots })
+      await this.#context.cluster.change({ type: 'delete_snapshots', snapshots })
     } catch (thrown) {
       // A rejection means that the plan was stale.
       if (!(thrown instanceof ShoalError && thrown.data?.code !== undefined)) throw thrown
@@ -199,7 +199,7 @@ export class ScheduleRunner {
       refuseFullIndex(state, policy, await readIndexUsage(cluster))
       const times = { keep_ms: null, lock_ms, schedule_ms: schedule.every_ms }
       const one = { volume, name, labels, identity: newIdentity(systemRandom) }
-      await cluster.propose({ type: 'begin_snapshots', snapshots: [one], ...times })
+      await cluster.change({ type: 'begin_snapshots', snapshots: [one], ...times })
       return null
     }
     const names = volumes.map(one => `${one.name}@${name}`)
@@ -253,7 +253,7 @@ export class ScheduleRunner {
       if (isNewGroup) progress.group = { taken_ms: nowMs, volumes: volumes.map(one => one.id) }
       return progress
     }
-    await scheduleProgress.update(cluster, key, next, schedule.owner)
+    await cluster.change(scheduleProgress.edit(key, next, schedule.owner))
   }
 
   async #report(schedule: NamedSchedule, code: string, text: string): Promise<void> {
@@ -267,7 +267,7 @@ export class ScheduleRunner {
     if (owner !== undefined && !volumeWithId(state, owner)) return
     const subject = owner === undefined ? `schedule ${name}` : `volume ${owner}`
     const message = `schedule ${titleOf(state, schedule)} ${text}`
-    await cluster.propose({ type: 'record_event', severity: 'warn', code, subject, message })
+    await cluster.change({ type: 'record_event', severity: 'warn', code, subject, message })
   }
 }
 

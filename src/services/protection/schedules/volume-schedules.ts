@@ -3,7 +3,6 @@
 
 import { formatInterval } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
-import { revise } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { DocumentWrite } from '../../../data/command.ts'
 import { writeCommands } from '../../../data/documents.ts'
@@ -102,8 +101,8 @@ export class Schedules {
   #change(
     name: string,
     decide: (volume: VolumeRecord, state: ClusterState) => DocumentWrite[],
-  ): Promise<void> {
-    return revise(this.#cluster, `volume ${name}`, state => {
+  ): Promise<unknown> {
+    return this.#cluster.change(state => {
       return writeCommands(decide(findVolume(state, name), state))
     })
   }

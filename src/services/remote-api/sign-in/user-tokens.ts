@@ -4,7 +4,6 @@ import { ShoalError } from '../../../common/errors.ts'
 import type { Caller } from '../../../common/roles.ts'
 import { parseSignInTokenName, readableUser, type SignInName } from '../../../common/sign-in.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import { transact } from '../../../data/documents.ts'
 import type { ApiTokenRecord, ClusterState } from '../../../data/state.ts'
 import { creatorOf, tokenCreators } from '../../../state/documents/token-uses.ts'
 import { type ApiTokens, hashOf } from '../tokens.ts'
@@ -108,8 +107,8 @@ export class UserTokens {
    * Records the user who has created a token, and deletes the records of tokens that no longer
    * exist.
    */
-  #record(name: string, creator: SignInName & { hash_start: string }): Promise<boolean> {
-    return transact(this.#cluster, state => {
+  #record(name: string, creator: SignInName & { hash_start: string }): Promise<unknown> {
+    return this.#cluster.change(state => {
       const existing = new Set(state.api_tokens.map(one => one.name))
       const ended = [...tokenCreators.all(state).keys()].filter(
         one => one !== name && !existing.has(one),

@@ -48,7 +48,7 @@ export class SecretCopies {
         if (!secrets) continue
         const copy = { peer, sealed: await this.seal(sealing_key, secrets) }
         const { name, chap } = host
-        await this.#cluster.propose({ type: 'add_host_secrets', name, id: chap!.id, copy })
+        await this.#cluster.change({ type: 'add_host_secrets', name, id: chap!.id, copy })
         holders.add(peer)
       }
     }

@@ -11,6 +11,7 @@ import { nvmeKeyOf } from '../../../common/nvme-secret.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { requireUpgrade } from '../../../data/level.ts'
 import type { ClusterState, HostChap, HostRecord } from '../../../data/state.ts'
+import type { Write } from '../../../data/transaction.ts'
 import { hostCertificateEnds } from '../../../state/documents/certificate-ends.ts'
 import { declinedSecrets, isOpenHost } from '../../../state/exports/open-hosts.ts'
 import { exportedName, isFingerprint, tlsExports } from '../../../state/exports/tls-exports.ts'
@@ -93,22 +94,27 @@ export async function createHost(
   name: string,
   settings: HostSettings,
 ) {
-  const state = await cluster.state()
-  if (state.iscsi.hosts.some(one => one.name === checkName('host', name))) {
-    throw new ShoalError('exists', `host ${name} already exists`, {
-      next: `change it with: shoal host set ${name}`,
-    })
-  }
-  const initiators = checkInitiators(state, name, identitiesOf(settings, []))
-  const networks = (settings.networks ?? []).map(withPrefixLength)
-  const needsSecret = settings.secret !== null || isOpenHost({ initiators, networks, chap: null })
-  const wanted = { ...settings, chap: settings.chap ?? (needsSecret ? 'one_way' : null) }
-  const { chap, credentials } = await newSecrets(cluster, selfId()!, { name, initiators }, wanted)
-  const host = { name, initiators, networks, chap }
-  await recordEnds(name, settings, cluster)
-  await cluster.propose({ type: 'create_host', host })
-  await recordChoice(name, wanted.chap, cluster)
-  return { ...hostView(state, host), credentials }
+  return cluster.change(async state => {
+    if (state.iscsi.hosts.some(one => one.name === checkName('host', name))) {
+      throw new ShoalError('exists', `host ${name} already exists`, {
+        next: `change it with: shoal host set ${name}`,
+      })
+    }
+    const initiators = checkInitiators(state, name, identitiesOf(settings, []))
+    const networks = (settings.networks ?? []).map(withPrefixLength)
+    const needsSecret = settings.secret !== null || isOpenHost({ initiators, networks, chap: null })
+    const wanted = { ...settings, chap: settings.chap ?? (needsSecret ? 'one_way' : null) }
+    const { chap, credentials } = await newSecrets(cluster, selfId()!, { name, initiators }, wanted)
+    const host = { name, initiators, networks, chap }
+    return {
+      writes: [
+        ...recordEnds(state, name, settings),
+        { type: 'create_host', host },
+        ...recordChoice(state, name, wanted.chap),
+      ],
+      reply: ({ state }) => ({ ...hostView(state, host), credentials }),
+    }
+  })
 }
 
 /**
@@ -121,32 +127,42 @@ export async function setHost(
   name: string,
   settings: HostSettings,
 ) {
-  const before = await cluster.state()
-  const isInUse = hostView(before, findHost(before, name)).volumes.length > 0
-  const identities = identitiesOf(settings, findHost(before, name).initiators)
-  const isChanged = settings.initiators !== null || settings.certificates !== undefined
-  const initiators = isChanged ? checkInitiators(before, name, identities) : null
-  const networks = settings.networks?.map(withPrefixLength) ?? null
-  const old = findHost(before, name)
-  const next = {
-    ...old,
-    initiators: initiators ?? old.initiators,
-    networks: networks ?? old.networks,
-  }
-  if (settings.chap === null && isOpenHost(next) && !isOpenHost(old)) {
-    throw new ShoalError('usage', `any machine could then log in as host ${name}`, {
-      next: 'add --chap; or --no-chap if every machine on the storage network is trusted',
-    })
-  }
-  const { chap, credentials } = await newSecrets(cluster, selfId()!, next, settings)
-  const remove_chap = settings.chap === 'none'
-  await recordEnds(name, settings, cluster)
-  await cluster.propose({ type: 'update_host', name, initiators, networks, chap, remove_chap })
-  await recordChoice(name, settings.chap, cluster)
+  const { view, mayRevoke } = await cluster.change(async before => {
+    const isInUse = hostView(before, findHost(before, name)).volumes.length > 0
+    const identities = identitiesOf(settings, findHost(before, name).initiators)
+    const isChanged = settings.initiators !== null || settings.certificates !== undefined
+    const initiators = isChanged ? checkInitiators(before, name, identities) : null
+    const networks = settings.networks?.map(withPrefixLength) ?? null
+    const old = findHost(before, name)
+    const next = {
+      ...old,
+      initiators: initiators ?? old.initiators,
+      networks: networks ?? old.networks,
+    }
+    if (settings.chap === null && isOpenHost(next) && !isOpenHost(old)) {
+      throw new ShoalError('usage', `any machine could then log in as host ${name}`, {
+        next: 'add --chap; or --no-chap if every machine on the storage network is trusted',
+      })
+    }
+    const { chap, credentials } = await newSecrets(cluster, selfId()!, next, settings)
+    const remove_chap = settings.chap === 'none'
+    const update = { type: 'update_host', name, initiators, networks, chap, remove_chap } as const
+    const mayRevoke = isInUse && (isChanged || networks || settings.chap)
+    return {
+      writes: [
+        ...recordEnds(before, name, settings),
+        update,
+        ...recordChoice(before, name, settings.chap),
+      ],
+      reply: ({ state }) => ({
+        view: { ...hostView(state, findHost(state, name)), credentials },
+        mayRevoke,
+      }),
+    }
+  })
   if (settings.restarted) await new OpenLogins(cluster).forget(name)
-  if (isInUse && (isChanged || networks || settings.chap)) await sleep(revocationMs)
-  const state = await cluster.state()
-  return { ...hostView(state, findHost(state, name)), credentials }
+  if (mayRevoke) await sleep(revocationMs)
+  return view
 }
 
 /**
@@ -154,36 +170,37 @@ export async function setHost(
  * @throws ShoalError `not_found`; `busy` while a target lists the host.
  */
 export async function deleteHost(cluster: ClusterPort, name: string): Promise<void> {
-  const state = await cluster.state()
-  const { volumes } = hostView(state, findHost(state, name))
-  if (volumes.length > 0) {
-    throw new ShoalError('busy', `host ${name} has access to ${volumes.slice(0, 5).join(', ')}`, {
-      next: `for each of its volumes: shoal export set ${volumes[0]} --remove-host ${name}`,
-    })
-  }
-  await cluster.propose({ type: 'delete_host', name })
-  if (declinedSecrets.get(state, name)) await declinedSecrets.update(cluster, name, () => undefined)
-  if (hostCertificateEnds.get(state, name))
-    await hostCertificateEnds.update(cluster, name, () => undefined)
+  await cluster.change(state => {
+    const { volumes } = hostView(state, findHost(state, name))
+    if (volumes.length > 0) {
+      throw new ShoalError('busy', `host ${name} has access to ${volumes.slice(0, 5).join(', ')}`, {
+        next: `for each of its volumes: shoal export set ${volumes[0]} --remove-host ${name}`,
+      })
+    }
+    return [
+      { type: 'delete_host', name },
+      declinedSecrets.write(state, name, undefined),
+      hostCertificateEnds.write(state, name, undefined),
+    ]
+  })
 }
 
 /** Records whether the operator has declined a secret, so that the status does not ask for one. */
-async function recordChoice(name: string, mode: ChapMode | null, cluster: ClusterPort) {
-  if (mode !== null) await declinedSecrets.update(cluster, name, () => mode === 'none' || undefined)
+function recordChoice(state: ClusterState, name: string, mode: ChapMode | null): Write[] {
+  return mode === null ? [] : [declinedSecrets.write(state, name, mode === 'none' || undefined)]
 }
 
 /**
  * Records when the new certificates of a host expire. This may precede a change that fails, because
  * only the certificates that a host admits are reported.
  */
-async function recordEnds(name: string, settings: HostSettings, cluster: ClusterPort) {
+function recordEnds(state: ClusterState, name: string, settings: HostSettings): Write[] {
   const { certificates = [], certificate_ends_ms: added } = settings
-  if (added === undefined) return
-  await hostCertificateEnds.update(cluster, name, (old, state) => {
-    const admitted = state.iscsi.hosts.find(one => one.name === name)?.initiators ?? []
-    const all = Object.entries({ ...old, ...added })
-    return Object.fromEntries(all.filter(([one]) => [...admitted, ...certificates].includes(one)))
-  })
+  if (added === undefined) return []
+  const admitted = state.iscsi.hosts.find(one => one.name === name)?.initiators ?? []
+  const all = Object.entries({ ...hostCertificateEnds.get(state, name), ...added })
+  const kept = all.filter(([one]) => [...admitted, ...certificates].includes(one))
+  return [hostCertificateEnds.write(state, name, Object.fromEntries(kept))]
 }
 
 /**

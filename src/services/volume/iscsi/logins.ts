@@ -3,7 +3,7 @@
 // gateway records what it sees, and the services for targets and hosts read the result.
 import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import { Collection, transact, writesPerCommandMax } from '../../../data/documents.ts'
+import { Collection, writesPerCommandMax } from '../../../data/documents.ts'
 import type { IscsiLogin } from '../../../data/protocol.ts'
 import type { ClusterState, HostAccess, IscsiTarget } from '../../../data/state.ts'
 import { portalOf, targetOf } from '../../../state/exports/iscsi.ts'
@@ -39,7 +39,7 @@ export class LoginRecorder {
     let isDone = writesFor(await this.#cluster.state(stateAgeMsMax), logins).length === 0
     while (!isDone) {
       const batch = (state: ClusterState) => writesFor(state, logins).slice(0, writesPerCommandMax)
-      isDone = !(await transact(this.#cluster, batch))
+      isDone = !(await this.#cluster.change(batch))
     }
     this.#pending.clear()
   }
@@ -105,7 +105,7 @@ export class OpenLogins {
       )
       return writesFor(state, logouts).slice(0, writesPerCommandMax)
     }
-    while (await transact(this.#cluster, batch));
+    while (await this.#cluster.change(batch));
   }
 
   /** Returns whether every host that may write to a target has logged out. */

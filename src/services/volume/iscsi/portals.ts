@@ -51,23 +51,27 @@ export function parseListenAddress(text: string, usual: number): string {
  *   in which case its previous portal is restored.
  */
 export async function setPortal(cluster: ClusterPort, name: string, text: string) {
-  const before = await cluster.state()
-  const peer = findPeer(before, name)
   const address = parsePortal(text)
-  const other = before.iscsi.portals.find(one => one.address === address && one.peer !== peer.id)
-  if (other) {
-    const owner = peerName(before, other.peer)
-    throw new ShoalError('exists', `${address} is the portal of ${owner}`, {
-      next: `choose another address of ${name}; or free this one: shoal peer set ${owner} --iscsi-portal none`,
-    })
-  }
-  await cluster.propose({ type: 'set_portal', peer: peer.id, address })
+  const { before, peer } = await cluster.change(state => {
+    const peer = findPeer(state, name)
+    const other = state.iscsi.portals.find(one => one.address === address && one.peer !== peer.id)
+    if (other) {
+      const owner = peerName(state, other.peer)
+      throw new ShoalError('exists', `${address} is the portal of ${owner}`, {
+        next: `choose another address of ${name}; or free this one: shoal peer set ${owner} --iscsi-portal none`,
+      })
+    }
+    return {
+      writes: { type: 'set_portal', peer: peer.id, address },
+      reply: ({ before }) => ({ before, peer }),
+    }
+  })
   const waitMs = peer.state === 'down' ? 0 : reportTimeoutMs
   const current = async () => portalOf(await cluster.state(), peer.id)?.report ?? undefined
   const report = (await cluster.until(waitMs, current)) ?? null
   if (!report?.error) return portalView(before, { peer: peer.id, address, report })
   const previous = portalOf(before, peer.id)?.address ?? null
-  await cluster.propose({ type: 'set_portal', peer: peer.id, address: previous })
+  await cluster.change({ type: 'set_portal', peer: peer.id, address: previous })
   throw new ShoalError('busy', `${name} cannot listen on ${address}`, {
     why: report.error,
     next: `choose an address of ${name} with a free port, or stop the program that uses the port`,
@@ -79,17 +83,18 @@ export async function setPortal(cluster: ClusterPort, name: string, text: string
  * @throws ShoalError `busy` while the peer is a gateway of a target.
  */
 export async function removePortal(cluster: ClusterPort, name: string): Promise<void> {
-  const state = await cluster.state()
-  const { id } = findPeer(state, name)
-  const used = state.iscsi.targets.filter(one => one.gateways.some(({ peer }) => peer === id))
-  if (used.length > 0) {
-    const volume = volumeWithId(state, used[0]!.volume)!.name
-    throw new ShoalError('busy', `${name} is a gateway of ${volume}`, {
-      ...(used.length > 1 && {
-        why: `it serves ${used.length} targets; shoal export list shows them`,
-      }),
-      next: `shoal export set ${volume} --remove-peer ${name}`,
-    })
-  }
-  await cluster.propose({ type: 'set_portal', peer: id, address: null })
+  await cluster.change(state => {
+    const { id } = findPeer(state, name)
+    const used = state.iscsi.targets.filter(one => one.gateways.some(({ peer }) => peer === id))
+    if (used.length > 0) {
+      const volume = volumeWithId(state, used[0]!.volume)!.name
+      throw new ShoalError('busy', `${name} is a gateway of ${volume}`, {
+        ...(used.length > 1 && {
+          why: `it serves ${used.length} targets; shoal export list shows them`,
+        }),
+        next: `shoal export set ${volume} --remove-peer ${name}`,
+      })
+    }
+    return { type: 'set_portal', peer: id, address: null }
+  })
 }

@@ -5,7 +5,6 @@ import { poll, sleep } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { isSnapshotName } from '../../../common/names.ts'
 import { refuseUnfinishedMove } from '../../../common/unfinished-moves.ts'
-import { proposeAll } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { Command } from '../../../data/command.ts'
 import {
@@ -114,7 +113,12 @@ export async function createTarget(cluster: ClusterPort, request: NewTarget): Pr
       const unchanged = { add_peers: [], remove_peers: [], grant: [], revoke: [] }
       commands.push({ type: 'update_target', volume: volume.id, ...unchanged, is_enabled: false })
     }
-    await proposeAll(cluster, commands)
+    await cluster.change(now => {
+      refuseIfAttached(now, findVolume(now, request.volume))
+      accessOf(now, request)
+      if (!request.reuse_name) refuseIfHeld(now, claim)
+      return commands
+    })
     if (request.reuse_name) await reuseName(cluster, claim)
   }
   return untilServed(cluster, request.volume)
@@ -265,7 +269,7 @@ export async function setTarget(cluster: ClusterPort, name: string, change: Targ
   if (!change.reuse_name) await new OpenLogins(cluster).refuse({ id: volume, name }, admitted)
   const isOrderly =
     change.enabled === false && !change.force && (await new OpenLogins(cluster).areClosed(target))
-  const apply = () => cluster.propose({ type: 'update_target', ...fields })
+  const apply = () => cluster.change({ type: 'update_target', ...fields })
   await switchExport(cluster, target, change, apply, isOrderly)
   const losesAccess = ({ host, read_only }: HostAccess) =>
     revoke.includes(host) || (!read_only && change.read_only_hosts.includes(host))
@@ -306,7 +310,7 @@ export async function deleteTarget(cluster: ClusterPort, target: IscsiTarget, fo
     await holdName(cluster, { kind: 'iscsi', name, owner: volume })
     await markAwaited(cluster, volume, name)
   }
-  await cluster.propose({ type: 'delete_target', volume })
+  await cluster.change({ type: 'delete_target', volume })
   if (!mayBeAwaited) await clearAwaited(cluster, volume, name)
 }
 
@@ -367,5 +371,5 @@ export async function clearReservations(cluster: ClusterPort, name: string): Pro
   }
   const event = { code: 'reservations_cleared', subject: `volume ${volume}` }
   const message = `the SCSI reservations of ${name} were cleared`
-  await cluster.propose({ type: 'record_event', severity: 'warn', message, ...event })
+  await cluster.change({ type: 'record_event', severity: 'warn', message, ...event })
 }

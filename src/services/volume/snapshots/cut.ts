@@ -54,7 +54,7 @@ export async function cutGroup(
       await cluster.until(endMs - clock.monotonicMs(), hasEnded)
       const last = await cluster.state()
       why = describeDelay(last, group)
-      if (isPending(last, group)) await cluster.propose({ type: 'abort_snapshots', group })
+      if (isPending(last, group)) await cluster.change({ type: 'abort_snapshots', group })
       // The group may have been sealed just before the abort.
       if (isSealed(await cluster.state(), command, group)) return group
     }
@@ -69,7 +69,7 @@ export async function cutGroup(
 /** Returns the ID of the new group, or null if one of the volumes belongs to a pending group. */
 async function begin(cluster: ClusterPort, command: Begin): Promise<number | null> {
   try {
-    const applied = await cluster.propose(command)
+    const applied = await cluster.change(command)
     if (applied.type !== 'snapshots') throw new Error(`unexpected outcome ${applied.type}`)
     return applied.group
   } catch (thrown) {

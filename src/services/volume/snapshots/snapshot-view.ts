@@ -2,7 +2,13 @@
 // layers to its snapshots. These are pure functions of the cluster state.
 
 import type { Static } from 'typebox'
-import { type ClusterState, isActive, peerName, type VolumeRecord } from '../../../data/state.ts'
+import {
+  type ClusterState,
+  isActive,
+  peerName,
+  type SnapshotRecord,
+  type VolumeRecord,
+} from '../../../data/state.ts'
 import { wasFrozen } from '../../../state/consistency.ts'
 import { readersOf } from '../../../state/exports/readers.ts'
 import { fullName } from '../../../state/lookups.ts'
@@ -33,6 +39,7 @@ export type ScheduleView = Static<typeof ScheduleSchema>
 export function snapshotViews(
   state: ClusterState,
   volumes: readonly VolumeRecord[],
+  isWanted: (snapshot: SnapshotRecord) => boolean = () => true,
 ): SnapshotView[] {
   const counts = cloneCounts(state)
   const owners = new Set(volumes.map(one => one.id).filter(id => counts.has(id)))
@@ -44,7 +51,7 @@ export function snapshotViews(
   const cloneName = (one: VolumeRecord) => (isActive(one) ? one.name : `${one.name} (deleted)`)
   return volumes.flatMap(volume =>
     volume.tree.snapshots
-      .filter(snapshot => snapshot.state !== 'pending')
+      .filter(snapshot => snapshot.state !== 'pending' && isWanted(snapshot))
       .map(snapshot => ({
         name: fullName({ volume, snapshot }),
         volume: volume.name,

@@ -15,18 +15,20 @@ import type { Random } from '../../../common/random.ts'
 import { refuseUnfinishedMove } from '../../../common/unfinished-moves.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type ClusterState, hasData, snapshotsOf, type VolumeRecord } from '../../../data/state.ts'
+import type { Commit } from '../../../data/transaction.ts'
 import { Consistency, consistencyLabel } from '../../../state/consistency.ts'
 import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
-import { readersOf, releaseReader } from '../../../state/exports/readers.ts'
+import { readerRelease, readersOf } from '../../../state/exports/readers.ts'
 import { refuseIfReceiving } from '../../../state/exports/transfer-exports.ts'
 import {
   findSnapshot,
   findSnapshotOwner,
   findVolume,
   hasKeptSnapshots,
+  type OwnedSnapshot,
   recycledNamed,
+  volumeWithId,
 } from '../../../state/lookups.ts'
-import { snapshottedVolumes } from '../../../state/volume-subsets.ts'
 import { differentError, isTaken, refuseDifferent } from '../if-absent.ts'
 import { type ListQuery, selectPage } from '../listing.ts'
 import { measureEach } from '../usage.ts'
@@ -110,8 +112,7 @@ export class Snapshots {
 
   async show(name: string, isMeasured = true): Promise<SnapshotView> {
     const state = await this.#cluster.state()
-    const { volume, snapshot } = findSnapshot(state, name)
-    const view = snapshotViews(state, [volume]).find(one => one.id === snapshot.id)!
+    const view = viewOf(state, findSnapshot(state, name))
     return isMeasured ? (await this.measure([view]))[0]! : view
   }
 
@@ -173,11 +174,14 @@ export class Snapshots {
 
   /** Changes some labels of a snapshot. A null value removes the label. */
   async setLabels(name: string, changes: LabelChanges): Promise<SnapshotView> {
-    const { volume, snapshot } = findSnapshot(await this.#cluster.state(), name)
-    checkLabelChanges(snapshot.labels, changes)
-    const ids = { volume: volume.id, snapshot: snapshot.id }
-    await this.#cluster.propose({ type: 'set_labels', ...ids, changes })
-    return this.show(name, false)
+    return this.#cluster.change(state => {
+      const { volume, snapshot } = findSnapshot(state, name)
+      checkLabelChanges(snapshot.labels, changes)
+      return {
+        writes: { type: 'set_labels', volume: volume.id, snapshot: snapshot.id, changes },
+        reply: ({ state }) => viewOf(state, findSnapshot(state, name)),
+      }
+    })
   }
 
   /**
@@ -208,10 +212,8 @@ export class Snapshots {
     refuseRepeated(wanted.snapshots)
     const labels = checkLabels(wanted.labels ?? {})
     const state = await this.#cluster.state()
-    refuseLongLock(state, wanted.lock_ms)
-    const targets = wanted.snapshots.map(name => checkNewSnapshot(state, name))
+    const targets = checkNewSnapshots(state, wanted)
     const volumes = [...new Set(targets.map(one => one.volume))]
-    for (const volume of volumes) refuseUnfinishedMove(volume)
     const isFrozen = wanted.freeze && volumes.some(one => one.attachments.length > 0)
     const isLabelled = isFrozen && Object.keys(labels).length < labelsMax
     const usages = await readIndexUsage(this.#cluster)
@@ -226,20 +228,24 @@ export class Snapshots {
       identity: newIdentity(this.#init.random),
     }))
     const timeoutMs = isFrozen ? frozenTimeoutMs : cutTimeoutMs
+    const command = {
+      type: 'begin_snapshots',
+      snapshots,
+      keep_ms,
+      lock_ms,
+      schedule_ms: null,
+    } as const
     const cut = () =>
-      cutGroup(
-        this.#cluster,
-        { type: 'begin_snapshots', snapshots, keep_ms, lock_ms, schedule_ms: null },
-        { clock: this.#init.clock, timeoutMs, signal },
+      this.#cluster.provided(
+        now => checkNewSnapshots(now, wanted),
+        () => cutGroup(this.#cluster, command, { clock: this.#init.clock, timeoutMs, signal }),
       )
     const taken = isFrozen ? this.#init.freezer.run(state, volumes, signal, cut) : cut()
     if (isLabelled) await new Consistency(this.#cluster).record(snapshots, taken)
     const group = await taken
     const after = await this.#cluster.state()
-    const owners = snapshottedVolumes(after).filter(one =>
-      one.tree.snapshots.some(s => s.group === group),
-    )
-    const views = snapshotViews(after, owners).filter(one => one.group === group)
+    const owners = volumes.flatMap(({ id }) => volumeWithId(after, id) ?? [])
+    const views = snapshotViews(after, owners, one => one.group === group)
     return views.sort((a, b) => a.id - b.id)
   }
 
@@ -253,22 +259,28 @@ export class Snapshots {
     { force, dry_run }: { force: boolean; dry_run: boolean },
   ): Promise<SnapshotView[]> {
     refuseRepeated(names)
-    const state = await this.#cluster.state()
-    const all = names.map(name => findSnapshot(state, name))
-    const nowMs = await this.#cluster.nowMs()
-    for (const one of all) refuseUndeletable(state, one, { nowMs, force })
-    if (!force) for (const one of all) refuseBackupBase(state, one)
-    const ids = new Set(all.map(one => one.snapshot.id))
-    const owners = [...new Set(all.map(one => one.volume))]
-    const views = snapshotViews(state, owners).filter(one => ids.has(one.id))
-    if (dry_run) return views
-    for (const reader of all.flatMap(one => readersOf(state, one.snapshot)))
-      await releaseReader(this.#cluster, reader)
-    await this.#cluster.propose({
-      type: 'delete_snapshots',
-      snapshots: all.map(({ volume, snapshot }) => [volume.id, snapshot.id]),
+    return this.#cluster.change(async state => {
+      const all = names.map(name => findSnapshot(state, name))
+      const nowMs = await this.#cluster.nowMs()
+      for (const one of all) refuseUndeletable(state, one, { nowMs, force })
+      if (!force) for (const one of all) refuseBackupBase(state, one)
+      const ids = new Set(all.map(one => one.snapshot.id))
+      const readers = all.flatMap(one => readersOf(state, one.snapshot))
+      const snapshots = all.map(({ volume, snapshot }): [number, number] => [
+        volume.id,
+        snapshot.id,
+      ])
+      const owners = [...new Set(all.map(one => one.volume))]
+      const views = ({ before }: Commit) => snapshotViews(before, owners, one => ids.has(one.id))
+      if (dry_run) return { writes: [], reply: views }
+      return {
+        writes: [
+          ...readers.flatMap(one => readerRelease(state, one)),
+          { type: 'delete_snapshots', snapshots },
+        ],
+        reply: commit => views(commit).map(one => ({ ...one, deleted: true, attached: [] })),
+      }
     })
-    return views.map(one => ({ ...one, deleted: true, attached: [] }))
   }
 
   /**
@@ -282,23 +294,30 @@ export class Snapshots {
     { undo, dry_run }: { undo: boolean; dry_run: boolean },
     signal?: AbortSignal,
   ): Promise<string | null> {
-    const state = await this.#cluster.state()
-    const { volume, snapshot } = findSnapshot(state, name)
-    refuseIfAttached(state, volume)
-    if (!undo && volume.protected) {
-      throw new ShoalError('refused', `${volume.name} is protected, and its data would be lost`, {
-        next: `keep its present content as a snapshot: shoal snapshot rollback ${name}`,
-      })
+    const check = (state: ClusterState) => {
+      const { volume, snapshot } = findSnapshot(state, name)
+      refuseIfAttached(state, volume)
+      if (!undo && volume.protected) {
+        throw new ShoalError('refused', `${volume.name} is protected, and its data would be lost`, {
+          next: `keep its present content as a snapshot: shoal snapshot rollback ${name}`,
+        })
+      }
+      return { volume, snapshot }
     }
+    const { volume, snapshot } = check(await this.#cluster.state())
     if (dry_run) return null
-    const saved = undo ? await this.#saveContent(volume, signal) : null
-    const ids = { volume: volume.id, snapshot: snapshot.id }
+    const saved = undo
+      ? await this.#cluster.provided(check, () => this.#saveContent(volume, signal))
+      : null
     try {
-      await this.#cluster.propose({ type: 'rollback_volume', ...ids })
+      await this.#cluster.change(state => {
+        check(state)
+        return { type: 'rollback_volume', volume: volume.id, snapshot: snapshot.id }
+      })
     } catch (thrown) {
       // After an outage the rollback may have happened, and then only that snapshot has the data.
-      if (saved && isRejection(thrown))
-        await this.#cluster.propose({
+      if (saved && thrown instanceof ShoalError && !isOutage(thrown))
+        await this.#cluster.change({
           type: 'delete_snapshots',
           snapshots: [[volume.id, saved.id]],
         })
@@ -321,9 +340,15 @@ export class Snapshots {
   }
 }
 
-/** Returns whether the cluster has applied a command and rejected it, so that it has changed nothing. */
-function isRejection(thrown: unknown): boolean {
-  return thrown instanceof ShoalError && !isOutage(thrown) && thrown.data?.code !== undefined
+function viewOf(state: ClusterState, { volume, snapshot }: OwnedSnapshot): SnapshotView {
+  return snapshotViews(state, [volume], one => one.id === snapshot.id)[0]!
+}
+
+function checkNewSnapshots(state: ClusterState, { snapshots, lock_ms }: NewSnapshots) {
+  refuseLongLock(state, lock_ms)
+  const targets = snapshots.map(name => checkNewSnapshot(state, name))
+  for (const { volume } of targets) refuseUnfinishedMove(volume)
+  return targets
 }
 
 function checkNewSnapshot(state: ClusterState, fullName: string) {

@@ -1,11 +1,10 @@
 // Adds up the leader's measurements of volumes by project, and records the sums in the cluster state, where
-// every peer checks them against the limits. It also deletes the claims that failed peers have left.
+// every peer checks them against the limits.
 import type { Loop, Loops } from '../../../common/loop.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import { transact } from '../../../data/documents.ts'
 import { type ClusterState, isRecycled } from '../../../data/state.ts'
 import { type Project, projects } from '../../../state/documents/projects.ts'
-import { hasExpired, projectClaims } from '../../cluster/projects/admission.ts'
+
 import {
   type ProjectSpace,
   projectSpaces,
@@ -47,12 +46,8 @@ export class ProjectMeter {
   async pass(): Promise<void> {
     const state = await this.#cluster.state(passMs)
     if (!state.is_leader) return
-    const nowMs = await this.#cluster.nowMs()
-    const decide = (current: ClusterState) => [
-      ...this.#spaceWrites(current),
-      ...expiredClaims(current, nowMs).map(name => projectClaims.write(current, name, undefined)),
-    ]
-    if (decide(state).length > 0) await transact(this.#cluster, decide)
+    const decide = (current: ClusterState) => this.#spaceWrites(current)
+    if (decide(state).length > 0) await this.#cluster.change(decide)
   }
 
   #spaceWrites(state: ClusterState) {
@@ -99,10 +94,4 @@ function differs({ used_max }: Project, old: ProjectSpace, now: ProjectSpace): b
   const hasMoved = parts.some(part => isFar(old[part], now[part]))
   const binOf = ({ bin = {} }: ProjectSpace) => Object.keys(bin).join()
   return hasMoved || binOf(old) !== binOf(now) || isOver(old) !== isOver(now)
-}
-
-function expiredClaims(state: ClusterState, nowMs: number): string[] {
-  return [...projectClaims.all(state)]
-    .filter(([, claim]) => hasExpired(claim, nowMs))
-    .map(([name]) => name)
 }

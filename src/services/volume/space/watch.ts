@@ -157,13 +157,13 @@ export class SpaceWatch {
 
   async #drop({ id, name }: VolumeRecord, snapshot: SnapshotRecord, limit: number): Promise<void> {
     try {
-      await this.#cluster.propose({ type: 'delete_snapshots', snapshots: [[id, snapshot.id]] })
+      await this.#cluster.change({ type: 'delete_snapshots', snapshots: [[id, snapshot.id]] })
     } catch (thrown) {
       // A rejection means that the snapshot has been deleted, attached or cloned since.
       if (thrown instanceof ShoalError && thrown.data?.code !== undefined) return
       throw thrown
     }
-    await this.#cluster.propose({
+    await this.#cluster.change({
       type: 'record_event',
       severity: 'warn',
       code: 'snapshot_dropped',
@@ -191,7 +191,7 @@ export class SpaceWatch {
     const report = { largest, exceeded: exceeded.slice(0, exceededMax) }
     if (roughly(report) === roughly(old)) return
     const isEmpty = largest.length + exceeded.length === 0
-    await spaceReports.update(this.#cluster, 'cluster', () => (isEmpty ? undefined : report))
+    await this.#cluster.change(spaceReports.edit('cluster', () => (isEmpty ? undefined : report)))
   }
 }
 

@@ -122,7 +122,7 @@ export class Sessions {
 
   /** Exports a volume or a reader for the transfer `id`, and returns the ID of the export. */
   async export(id: string, volume: number, undo: Undo | null = null): Promise<number> {
-    const applied = await this.#cluster.propose({
+    const applied = await this.#cluster.change({
       type: 'create_export',
       volume,
       peer: this.#init.selfId()!,
@@ -140,7 +140,7 @@ export class Sessions {
   async exportSnapshot(id: string, volume: number, snapshot: number): Promise<void> {
     const peer = this.#init.selfId()!
     for (let attempt = 1; ; attempt++) {
-      await this.#cluster.propose({ type: 'open_snapshot', volume, snapshot, peer })
+      await this.#cluster.change({ type: 'open_snapshot', volume, snapshot, peer })
       const { readers } = await this.#cluster.state()
       const reader = readers.find(one => one.reader === peer && one.parent?.snapshot === snapshot)
       if (reader && (await unlessNotFound(this.export(id, reader.id))) !== undefined) return
@@ -180,7 +180,7 @@ export class Sessions {
   async #deleteExports(id: string): Promise<void> {
     const records = (await this.#records()).filter(one => transferOf(one) === id)
     for (const record of records.sort((one, other) => other.id - one.id)) {
-      const deletion = this.#cluster.propose({ type: 'delete_export', export: record.id })
+      const deletion = this.#cluster.change({ type: 'delete_export', export: record.id })
       // If the export has already gone, the volume may have been used since, and must be kept.
       if ((await unlessNotFound(deletion)) === undefined) continue
       const { owner } = record
@@ -192,7 +192,7 @@ export class Sessions {
     const volume = (await this.#cluster.state()).volumes.find(one => one.id === id)
     if (!volume || !isActive(volume) || volume.attachments.length > 0) return
     if (snapshotsOf(volume).some(one => one.name === to)) return
-    await this.#cluster.propose(
+    await this.#cluster.change(
       base === null
         ? { type: 'delete_volume', volume: id }
         : { type: 'rollback_volume', volume: id, snapshot: base },

@@ -1,0 +1,71 @@
+// Applies a request once, however often a client sends it with the same `Idempotency-Key`. The first commit of
+// the request records the key in the cluster state. Replies can hold secrets, so only the memory of the
+// peer that has made one keeps it.
+import { createHash } from 'node:crypto'
+import { ShoalError } from '../common/errors.ts'
+import type { Caller } from '../common/roles.ts'
+import type { ClusterPort } from '../data/cluster-port.ts'
+import { Collection } from '../data/documents.ts'
+import type { ClusterState } from '../data/state.ts'
+
+const keyLengthMax = 255
+const repliesMax = 1_024
+const keysPerDocumentMax = 32
+
+/**
+ * The digests of the latest requests with a key. They are spread over 256 documents by their first
+ * byte, so that simultaneous requests seldom conflict.
+ */
+const appliedRequests = new Collection<string[]>('applied-requests')
+
+/** What identifies a request. A key that is used again for another request has no effect. */
+export interface KeyedRequest {
+  key: string
+  caller: Caller
+  content: unknown
+}
+
+/** Owns the replies to this peer's latest requests with a key. */
+export class RepeatedRequests {
+  readonly #cluster: Pick<ClusterPort, 'provided'>
+  readonly #replies = new Map<string, Promise<unknown>>()
+
+  constructor(cluster: Pick<ClusterPort, 'provided'>) {
+    this.#cluster = cluster
+  }
+
+  /**
+   * Runs a request, or returns the reply of its first run.
+   * @throws ShoalError `conflict` with `data.is_repeated` if that has changed the cluster, and this peer
+   *   lacks its reply; `bad_request` for a key that is too long.
+   */
+  once({ key, caller, content }: KeyedRequest, run: () => Promise<unknown>): Promise<unknown> {
+    if (key.length > keyLengthMax)
+      throw new ShoalError(
+        'bad_request',
+        `an Idempotency-Key has at most ${keyLengthMax} characters`,
+      )
+    const identity = JSON.stringify([key, caller.tokenHash, content])
+    const digest = createHash('sha256').update(identity).digest('hex').slice(0, 32)
+    const known = this.#replies.get(digest)
+    if (known) return known
+    const reply = this.#cluster.provided(state => refuseApplied(state, digest), run, {
+      writes: appliedRequests.edit(digest.slice(0, 2), (old = []) =>
+        [...old, digest].slice(-keysPerDocumentMax),
+      ),
+    })
+    this.#replies.set(digest, reply)
+    if (this.#replies.size > repliesMax) this.#replies.delete(this.#replies.keys().next().value!)
+    reply.catch(() => this.#replies.delete(digest))
+    return reply
+  }
+}
+
+function refuseApplied(state: ClusterState, digest: string): void {
+  if (!appliedRequests.get(state, digest.slice(0, 2))?.includes(digest)) return
+  throw new ShoalError('conflict', 'this request has changed the cluster already', {
+    why: 'it was sent before with the same Idempotency-Key, and was not applied again',
+    next: 'read the object to see the result, or send the request with a new key',
+    data: { is_repeated: true },
+  })
+}

@@ -1,0 +1,78 @@
+// Checks, for every route, that a request acts on the cluster as it is at its commit. The requests
+// are derived from the table of routes. serial-outcomes.long.test.ts runs all pairs of them.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { activateMutant, type Mutant } from '../../../src/common/mutants.ts'
+import { before } from '../../helpers/before.ts'
+import { RequestRaces } from '../../helpers/fixtures/request-races.ts'
+import { type RouteRequest, routeRequests } from '../../helpers/fixtures/route-requests.ts'
+
+const test = suite('serial outcomes')
+let races: RequestRaces
+
+before(test, async () => {
+  races = await RequestRaces.start()
+})
+test.after.each(() => activateMutant(null))
+test.after(() => races.close())
+
+const titled = (title: string) => races.requests.find(one => one.title === title)!
+const namesIn = ({ input }: RouteRequest): string[] =>
+  JSON.stringify(input).match(/(?<=[:[,]")\w+(?!\w*":)/g) ?? []
+
+test('a request can be derived for every route that does not use a device or a connection', () => {
+  const local =
+    /^(disk\.add|cache\.add|key\.set|transfer\.|qualify\.|backup_export\.|nbd\.set|nvme\.set)/
+  assert.equal(
+    routeRequests().unknown.filter(operation => !local.test(operation)),
+    [],
+  )
+  const invalid = races.requests.filter(one => races.outcomeOf(one) === 'internal')
+  assert.equal(
+    invalid.map(one => one.title),
+    [],
+  )
+})
+
+test('a request whose object is deleted or renamed before its commit does what it does after that', async () => {
+  const removals = races.effective.filter(one =>
+    /\.(delete|remove|rename)|^placement/.test(one.operation),
+  )
+  const faults: (string | null)[] = []
+  for (const removal of removals) {
+    const subject = namesIn(removal).find(name => name !== 'policy_set')!
+    for (const held of races.effective.filter(one => namesIn(one).includes(subject)))
+      faults.push(await races.race(held, removal))
+  }
+  assert.ok(faults.length > 100)
+  assert.equal(faults.filter(Boolean), [])
+})
+
+test('a request changes nothing if its volume is replaced by another of the same name', async () => {
+  let { state } = await races.run(titled('volume.rename'))
+  const body = { name: 'db', size: 2 ** 30 }
+  ;({ state } = await races.run({ operation: 'volume.create', title: '', input: { body } }, state))
+  const changed: string[] = []
+  for (const held of races.effective.filter(one => namesIn(one).includes('db'))) {
+    const { outcome, hasProposed } = await races.run(held, undefined, state)
+    if (hasProposed && outcome !== 'not_found') changed.push(`${held.title}: ${outcome}`)
+  }
+  assert.equal(changed, [])
+})
+
+const mutated: [Mutant, string, string][] = [
+  ['ReadsForgotten', 'volume.delete purge', 'volume.rename'],
+  ['ReadsForgotten', 'token.create project', 'project.delete'],
+  ['ReadsForgotten', 'volume.create', 'project.set volumes_max'],
+  ['ReferencesUnchecked', 'policy.delete', 'project.set policies'],
+  ['ReferencesUnchecked', 'backup_target.remove', 'backup.schedule'],
+]
+for (const [mutant, held, other] of mutated) {
+  test(`${held} needs its protection from ${other}`, async () => {
+    assert.is(await races.race(titled(held), titled(other)), null)
+    activateMutant(mutant)
+    assert.type(await races.race(titled(held), titled(other)), 'string')
+  })
+}
+
+test.run()
