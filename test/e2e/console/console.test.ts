@@ -86,6 +86,7 @@ test("a volume's page makes a backup and lists it", async () => {
     'add',
     'nas',
     `file://${mkdtempSync(join(demo.dir, 'nas'))}`,
+    '--no-encrypt',
   )
   await demo.json('p1', 'schedule', 'add', 'daily', '--all', '--every', '1d', '--keep', '7d')
   await tab.go('Volumes')

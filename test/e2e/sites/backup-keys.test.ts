@@ -9,7 +9,6 @@ import { before } from '../../helpers/before.ts'
 import { askData, propose } from '../../helpers/cluster/data-socket.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { noise, Site } from '../../helpers/cluster/site.ts'
-import { unpackedProgram } from '../../helpers/debian.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('keys of backup targets')
@@ -57,7 +56,7 @@ test('the command saves a new key, which age accepts and which opens the backups
   await site.run(`${addCommand('nas')} --new-key-file ${key}`)
   const saved = readFileSync(key, 'utf8')
   assert.is(statSync(key).mode & 0o777, 0o600)
-  assert.match(await tool(unpackedProgram('age', 'usr/bin/age-keygen'), '-y', key), /^age1/)
+  assert.match(await tool('age-keygen', '-y', key), /^age1/)
   await site.backUp('db', 'nas')
   await site.run(`${addCommand('nas')} --new-key-file ${key} --if-absent`)
   await site.run(`${addCommand('other')} --new-key-file ${key}`, exitCode.conflict)
