@@ -102,6 +102,12 @@ const BackupSchema = Type.Object({
   lineage: Nullable(
     Type.String({ description: 'the same for a volume and for those that were restored from it' }),
   ),
+  owner: Nullable(
+    Type.String({
+      description: 'the present name of its volume, or of one that was restored from it',
+    }),
+  ),
+  project: Nullable(Type.String({ description: 'the project that its volume was in' })),
   pinned: Type.Boolean(),
   expired: Type.Boolean({
     description:
@@ -286,7 +292,11 @@ export const backupRoutes = {
       reply: Type.Array(BackupSchema),
     },
     async ({ services, caller, params, query }) => {
-      const stored = await services.sites.backups.list(params.name, query.volume ?? null)
+      const stored = await services.sites.backups.list(
+        params.name,
+        query.volume ?? null,
+        caller.prefix,
+      )
       const all = ownedBy(caller, stored).filter(one => !query.kept || !one.expired)
       // The newest backup of every volume comes first.
       const volumes = [...Map.groupBy(all, one => one.volume).values()]
@@ -444,13 +454,18 @@ export const backupRoutes = {
       endpoint: 'POST /v1/backup-jobs/cancel',
       role: 'operator',
       summary: 'Abandon the backups of a volume or its restore, which deletes a new volume',
-      body: Type.Object({ volume: Name }),
+      body: Type.Object({
+        volume: Name,
+        target: Type.Optional(
+          Type.String({ maxLength: 63, description: 'only the backups to this target' }),
+        ),
+      }),
       reply: Type.Object({
         cancelled: Type.Enum(['restore', 'restore_in_place', 'notice', 'backup']),
       }),
     },
     async ({ services, caller, body }) =>
-      services.sites.backups.cancel(body.volume, await jobScopeOf(services, caller)),
+      services.sites.backups.cancel(body.volume, await jobScopeOf(services, caller), body.target),
   ),
   'backup.verify': define(
     {
@@ -495,11 +510,14 @@ export const backupRoutes = {
       needsVoter: 'no_witness',
       summary: 'Delete a backup and the later ones of its chain, or all backups of a volume',
       body: Type.Object({ ...selector, dry_run: Flag('only list what would be deleted') }),
-      reply: Type.Object({ deleted: Type.Array(Type.String()) }),
+      reply: Type.Object({
+        deleted: Type.Array(Type.String()),
+        owners: Type.Array(Type.String(), {
+          description: 'the present names of the volumes whose backups they are',
+        }),
+      }),
     },
-    async ({ services, body }) => ({
-      deleted: await services.sites.backups.delete(body, body.dry_run),
-    }),
+    ({ services, body }) => services.sites.backups.delete(body, body.dry_run),
   ),
   'backup.roll_back_group': define(
     {
@@ -526,7 +544,9 @@ export const backupRoutes = {
       // A member may have been renamed, and so have left the caller's project.
       const wanted = await groupRollbacks.resolve(body, name => requireInScope(caller, [name]))
       const names = wanted.members.map(one => one.name)
-      return withTenantRoom({ services, caller }, names, () => groupRollbacks.start(wanted))
+      return withTenantRoom({ services, caller }, names, () =>
+        groupRollbacks.start({ ...wanted, prefix: caller.prefix }),
+      )
     },
   ),
   'backup.restore': define(
@@ -565,7 +585,7 @@ export const backupRoutes = {
       const isInPlace = (body.rollback || isSnapshotName(body.name)) && !body.dry_run
       const existing = isInPlace ? [body.name.split('@')[0]!] : []
       return withTenantRoom({ services, caller }, existing, () =>
-        services.sites.backups.restore(body, checkSource),
+        services.sites.backups.restore({ ...body, prefix: caller.prefix }, checkSource),
       )
     },
   ),

@@ -91,6 +91,8 @@ export function backupColumns(isExact: boolean): Column<Reply<'backup.list'>[num
     },
     { header: 'verified', value: row => formatTime(row.verified_at) },
     { header: 'cluster', value: row => (row.own ? 'this' : (row.cluster ?? 'unknown')) },
+    { header: 'volume', value: row => row.owner ?? 'gone' },
+    { header: 'project', value: row => row.project ?? '', isWide: true },
     { header: 'consistency', value: row => (row.frozen ? 'frozen' : 'crash'), isWide: true },
     { header: 'group', value: row => (row.group_size ? `of ${row.group_size}` : ''), isWide: true },
     { header: 'signed', value: row => (row.signed ? 'yes' : 'no'), isWide: true },

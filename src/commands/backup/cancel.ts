@@ -1,4 +1,4 @@
-import { Args } from '@oclif/core'
+import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 
 export default class BackupCancel extends ShoalCommand {
@@ -10,9 +10,18 @@ export default class BackupCancel extends ShoalCommand {
   static override examples = ['<%= config.bin %> backup cancel db0']
   static override args = { volume: Args.string({ required: true, description: 'volume name' }) }
 
+  static override flags = {
+    to: Flags.string({
+      helpValue: 'TARGET',
+      description: 'cancel only the backups to this target',
+    }),
+  }
+
   async run(): Promise<void> {
     const { args, flags } = await this.parse(BackupCancel)
-    const result = await this.client(flags).call('backup.cancel', { body: args })
+    const result = await this.client(flags).call('backup.cancel', {
+      body: { ...args, target: flags.to },
+    })
     const texts = {
       backup: `cancelled the backup of ${args.volume}`,
       restore: `cancelled the restore, and deleted ${args.volume}`,

@@ -38,8 +38,10 @@ export default class BackupDelete extends ShoalCommand {
       this.print(flags.json, plan, () => plan.deleted.join('\n'))
       return this.note('dry run: nothing was changed')
     }
+    const isOfOthers = plan.owners.some(name => name !== selector.volume)
+    const owners = isOfOthers ? ` of the volume that is now ${plan.owners.join(', and of ')}` : ''
     await this.confirmDestructive(
-      `destroy ${plan.deleted.length} backups: ${abbreviate(plan.deleted)}`,
+      `destroy ${plan.deleted.length} backups${owners}: ${abbreviate(plan.deleted)}`,
       selector.volume,
       flags,
     )

@@ -237,9 +237,13 @@ const cancellations = {
 
 /**
  * Returns the console's action for `shoal backup cancel`. `what` is the job that it is expected to
- * end.
+ * end, and `target` that of a backup.
  */
-export function cancelJob(volume: string, what: keyof typeof cancellations): Action {
+export function cancelJob(
+  volume: string,
+  what: keyof typeof cancellations,
+  target?: string,
+): Action {
   const [label, title, description] = cancellations[what]
   return {
     label,
@@ -248,9 +252,9 @@ export function cancelJob(volume: string, what: keyof typeof cancellations): Act
     role: 'operator',
     isDestructive: what === 'restore',
     description,
-    command: () => `shoal backup cancel ${volume}`,
+    command: () => `shoal backup cancel ${volume}${target ? ` --to ${target}` : ''}`,
     run: async client => {
-      const { cancelled } = await client.call('backup.cancel', { body: { volume } })
+      const { cancelled } = await client.call('backup.cancel', { body: { volume, target } })
       return cancelled === 'notice'
         ? 'Dismissed the warning'
         : `Cancelled the ${cancelled.split('_')[0]}`
@@ -294,10 +298,14 @@ export function deleteBackup({ name, target, volume, snapshot }: Backup): Action
     isDestructive: true,
     description: 'The later backups of its chain build on it, and are deleted too.',
     preview: async client => {
-      const { deleted } = await client.call('backup.delete', request(true))
+      const { deleted, owners } = await client.call('backup.delete', request(true))
+      const whose = owners.some(one => one !== volume)
+        ? ` of the volume that is now ${someOf(owners)}`
+        : ''
       return (
         <Callout tone="warn">
-          This destroys {counted(deleted.length, 'backup')}: {someOf(deleted)}
+          This destroys {counted(deleted.length, 'backup')}
+          {whose}: {someOf(deleted)}
         </Callout>
       )
     },

@@ -44,7 +44,7 @@ const jobColumns: Column<Reply<'backup.create'>>[] = [
         subject={`of ${row.volume} to ${row.target}`}
         actions={[
           ['waiting', 'running', 'failed'].includes(row.state) &&
-            actions.cancelJob(row.volume, 'backup'),
+            actions.cancelJob(row.volume, 'backup', row.target),
           row.schedule && actions.editBackupSchedule(row, row.schedule),
           row.schedule && actions.unscheduleBackups(row),
         ]}
@@ -148,6 +148,7 @@ function BackupActions({ backup }: { backup: Backup }) {
 
 const backupColumns: Column<Backup>[] = [
   { header: 'Backup', cell: row => `${row.volume}@${row.snapshot}` },
+  { header: 'Volume', class: 'wide', cell: row => row.owner ?? 'gone' },
   { header: 'State', cell: row => <StateBadge state={row.state} /> },
   { header: 'Taken', class: 'wide short', cell: row => orDash(row.taken_at, showTime) },
   { header: 'Verified', class: 'wide short', cell: row => orDash(row.verified_at, showTime) },
@@ -196,7 +197,7 @@ const ownJobColumns = jobColumns
   )
 const ownBackupColumns: Column<Backup>[] = [
   { header: 'Taken', cell: row => orDash(row.taken_at, showTime) },
-  ...backupColumns.filter(column => !['Backup', 'Taken'].includes(column.header)),
+  ...backupColumns.filter(column => !['Backup', 'Volume', 'Taken'].includes(column.header)),
 ]
 const newestShown = 5
 
@@ -239,7 +240,7 @@ function NewestBackups({ volume, target }: { volume: string; target: string }) {
       <Table
         query={query}
         columns={ownBackupColumns}
-        rows={query.data}
+        rows={query.data?.filter(one => one.owner === volume)}
         keyOf={row => row.name}
         empty={{ icon: 'backups', title: 'The target has no backups of the volume' }}
       />

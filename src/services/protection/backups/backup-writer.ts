@@ -25,6 +25,7 @@ import {
 } from '../../../state/backup-queue.ts'
 import { Consistency } from '../../../state/consistency.ts'
 import { LossRecorder, precedesAcceptedLoss } from '../../../state/documents/accepted-loss.ts'
+import { projectLookup } from '../../../state/documents/projects.ts'
 import {
   backupSchedulesIn,
   type NamedSchedule,
@@ -360,6 +361,7 @@ function manifestOf(
   const groupSize = queuedBackupOf(to)?.groupSize ?? 1
   const isScheduled = schedulesIn(state)(job).length > 0 || job.schedule !== null
   const retention = isScheduled ? retentionOf(state, job) : []
+  const project = projectLookup(state)(volume.name)
   return {
     format: 1,
     ...id,
@@ -380,6 +382,7 @@ function manifestOf(
     incarnation: state.incarnation,
     lineage: originOfVolume(state, volume).lineage,
     volume_created_at: new Date(volume.created_ms).toISOString(),
+    ...(project && { project: { name: project.name, id: project.id } }),
     data_bytes,
     ...(Object.keys(parts).length <= listedPartsMax && { parts }),
     changes_sha256,

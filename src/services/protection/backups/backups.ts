@@ -61,6 +61,7 @@ import {
   isFrom,
   writerOf,
 } from './layout.ts'
+import { Owners } from './owners.ts'
 import { knownCatalog, Pins } from './pins.ts'
 import { queueBackups } from './queue.ts'
 import { refuseOversized } from './restore-space.ts'
@@ -122,6 +123,10 @@ export interface BackupView extends BackupId {
   snapshot_id: number | null
   /** The same for a volume and for those that were restored from it. */
   lineage: string | null
+  /** The present name of its volume, or of one that was restored from its backups. */
+  owner: string | null
+  /** The project that its volume was in. */
+  project: string | null
   pinned: boolean
   /**
    * Whether the retention no longer keeps the backup. It is then stored only because later ones
@@ -312,17 +317,17 @@ export class Backups {
   }
 
   /**
-   * Abandons the restore of a volume with those of its group, or else its running backups. Returns what
-   * it has ended.
+   * Abandons the restore of a volume with those of its group, or else its running backups. With a
+   * `target`, it abandons only the backups to that one. Returns what it has ended.
    * @throws ShoalError `denied` if such a restore is outside `scope`, whereas other backups just continue.
    */
-  async cancel(name: string, scope: JobScope = () => true): Promise<Cancelled> {
+  async cancel(name: string, scope: JobScope = () => true, target?: string): Promise<Cancelled> {
     const { cluster } = this.#context
 
     return cluster.change((state): Decision<Cancelled> => {
       const { id } = findJobOwner(state, name)
       const restore = state.sites.restores.find(one => one.volume === id)
-      if (restore) {
+      if (restore && target === undefined) {
         const joint = jointRestores(state, restore)
         requireRestoresIn(scope, state, joint)
         const kind = restore.in_place ? 'restore_in_place' : 'restore'
@@ -331,7 +336,10 @@ export class Backups {
           reply: () => ({ cancelled: restore.is_done ? 'notice' : kind }),
         }
       }
-      const own = backupJobs(state).filter(one => one.volume === id && scope(name, one.target))
+      const own = backupJobs(state).filter(
+        one =>
+          one.volume === id && (target ?? one.target) === one.target && scope(name, one.target),
+      )
       const jobs = own.filter(one => one.current || one.request)
       const queued = own
         .flatMap(job => queuedSnapshots(state, job))
@@ -351,9 +359,13 @@ export class Backups {
 
   /**
    * Lists the backups in a target, by volume and oldest first. Those of one volume include its former
-   * names.
+   * names. With a `prefix`, it lists those that a token with that prefix may read.
    */
-  async list(target: string, volume: string | null): Promise<BackupView[]> {
+  async list(
+    target: string,
+    volume: string | null,
+    prefix: string | null = null,
+  ): Promise<BackupView[]> {
     const archive = await this.#targets.open(target)
     const state = await this.#context.cluster.state()
     const ownTag = clusterTag(state.cluster_id)
@@ -371,7 +383,10 @@ export class Backups {
         .catch(() => undefined)
     const lockEnds = await archive.lockEnds(all)
     const expired = expiredBackups(all)
-    return all.map((entry, at) => {
+    const owners = new Owners(state)
+    const readable = new Set(owners.readableWith(prefix, all))
+    return all.flatMap((entry, at) => {
+      if (!readable.has(entry)) return []
       const { manifest, doubt, isIntact, isPinned, verifiedMs, restoredMs } = entry
       const id = idOf(entry)
       return {
@@ -392,6 +407,8 @@ export class Backups {
         volume_id: manifest?.volume_id ?? null,
         snapshot_id: manifest?.snapshot_id ?? null,
         lineage: entry.lineage,
+        owner: owners.volumeOf(entry)?.name ?? null,
+        project: manifest?.project?.name ?? null,
         pinned: isPinned,
         expired: expired.has(entry),
         locked_until: isoTime(lockEnds[at]!),
@@ -425,12 +442,15 @@ export class Backups {
 
   /**
    * Deletes a backup with those that build on it, or all of a volume under any of its names. Returns
-   * their names.
+   * their names, and those of the volumes that they belong to.
    * @throws ShoalError `busy` while one of the volume's backups is being written or restored;
    *   `conflict` for all backups of a name that several clusters have used; `refused` if one is pinned
    *   or locked.
    */
-  async delete(selector: BackupSelector, isDryRun: boolean): Promise<string[]> {
+  async delete(
+    selector: BackupSelector,
+    isDryRun: boolean,
+  ): Promise<{ deleted: string[]; owners: string[] }> {
     const { target, volume, snapshot } = selector
     const archive = await this.#targets.open(target)
     const { cluster } = this.#context
@@ -446,7 +466,7 @@ export class Backups {
     await log.forgetDeleted()
     const isPresent = all.some(one => one.snapshot === snapshot)
     const lost = isPresent ? [] : await findings.acceptLosses(archive, selector, isDryRun)
-    if (lost.length > 0) return lost
+    if (lost.length > 0) return { deleted: lost, owners: [] }
     const former =
       snapshot === null
         ? await backupsBeforeRenames(await cluster.state(), archive, volume, all)
@@ -477,7 +497,11 @@ export class Backups {
     }
     await log.forgetDeleted()
     if (!isDryRun) for (const name of names) await findings.recheck(archive, name)
-    return deleted.map(id => fullName(target, id))
+    const owners = new Owners(await cluster.state())
+    return {
+      deleted: deleted.map(id => fullName(target, id)),
+      owners: [...new Set(deleted.flatMap(one => owners.volumeOf(one)?.name ?? []))],
+    }
   }
 
   /**
@@ -643,11 +667,13 @@ export class Backups {
 
   async #find(selector: BackupSelector): Promise<{ archive: Archive; all: Entry[]; id: Entry }> {
     const archive = await this.#targets.open(selector.target)
-    const named = await archive.catalog(checkName('volume', selector.volume))
+    const owners = new Owners(await this.#context.cluster.state())
+    const readable = (all: Entry[]) => owners.readableWith(selector.prefix ?? null, all)
+    const named = readable(await archive.catalog(checkName('volume', selector.volume)))
     const isMeant = (one: Entry) =>
       !one.isVoid && (selector.snapshot ?? one.snapshot) === one.snapshot
     const isSettled = selector.snapshot !== null && named.some(isMeant)
-    const former = isSettled ? [] : await this.#formerOf(archive, selector.volume)
+    const former = isSettled ? [] : readable(await this.#formerOf(archive, selector.volume))
     const all = named.some(isMeant) && !continuesIn(named, former) ? named : former
     return { archive, all, id: select(selector, all) }
   }

@@ -1,6 +1,7 @@
 // Starts the rollback of several volumes to their backups of one instant, all or none
 // (docs/internals/backups.md). Their restores begin in one batch, and `Restorer` ends them in another.
 // Until then, no volume can be used.
+
 import { systemRandom } from '../../../common/random.ts'
 import type { Command } from '../../../data/command.ts'
 import type { SiteContext } from '../jobs/job.ts'
@@ -10,6 +11,7 @@ import { presentNames } from './group-members.ts'
 import { planInPlace } from './in-place.ts'
 import type { RestoreView } from './job-views.ts'
 import { idOf } from './layout.ts'
+import { Owners } from './owners.ts'
 import { select } from './selection.ts'
 import type { Targets } from './targets.ts'
 
@@ -20,6 +22,8 @@ export interface NewGroupRollback {
   members: { volume: string; name: string }[]
   encrypt?: boolean | undefined
   skip_damaged: boolean
+  /** As for `BackupSelector`. */
+  prefix?: string | null
 }
 
 /** The service for the rollbacks of groups. */
@@ -68,7 +72,13 @@ export class GroupRollbacks {
     for (const member of members) {
       const wanted = { ...common, ...member, rollback: true, policy: null }
       const checked = await this.#backups.restore({ ...wanted, dry_run: true })
-      const id = select(wanted, await archive.catalog(member.volume))
+      const id = select(
+        wanted,
+        new Owners(await cluster.state()).readableWith(
+          wanted.prefix ?? null,
+          await archive.catalog(member.volume),
+        ),
+      )
       const { volume, in_place } = planInPlace(await cluster.state(), member.name, fitting, now)
       // The members recognize each other by the name of the snapshot that saves their content.
       savedName ??= in_place.saved.name

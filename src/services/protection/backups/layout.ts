@@ -83,6 +83,8 @@ export interface Manifest extends BackupId {
   /** The identity of the volume's history (see `Entry.lineage`). Absent before release 1.2. */
   lineage?: string
   volume_created_at?: string
+  /** The project that the volume was in. The ID counts only in the cluster that has written it. */
+  project?: { name: string; id?: number | undefined }
   /** The data in its parts, uncompressed. */
   data_bytes?: number
   /** The digests of the backup's parts. Absent before release 1.2, and if there are too many parts. */
@@ -164,7 +166,9 @@ export function parseManifest(text: string | null, id: BackupId): Manifest | nul
       [found.data_bytes, found.group_size, found.volume_id, found.snapshot_id].every(one =>
         Number.isSafeInteger(one ?? 0),
       ) &&
-      [found.cluster, found.taken_at, found.lineage ?? ''].every(one => typeof one === 'string') &&
+      [found.cluster, found.taken_at, found.lineage ?? '', found.project?.name ?? ''].every(
+        one => typeof one === 'string',
+      ) &&
       typeof found.sequence === 'number' &&
       [512, 4096].includes(found.block_size) &&
       Number.isFinite(Date.parse(found.taken_at)) &&

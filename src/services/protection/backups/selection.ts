@@ -21,6 +21,8 @@ export interface BackupSelector {
   target: string
   volume: string
   snapshot: string | null
+  /** The prefix of the caller's token, which limits the choice to the backups of its project. */
+  prefix?: string | null
 }
 
 /** The backups of one name, from the most to the least trusted. */

@@ -1,0 +1,57 @@
+// Says whose a backup is (docs/internals/backups.md). A backup is filed under a name, which can pass to
+// another volume, as a prefix can to another project. Its manifest has the identities of both.
+import { type ClusterState, isIntact, type VolumeRecord } from '../../../data/state.ts'
+import { inheritedLineages } from '../../../state/documents/backup-records.ts'
+import { projectLookup } from '../../../state/documents/projects.ts'
+import { volumeWithId } from '../../../state/lookups.ts'
+import type { Entry } from './catalog.ts'
+import { originOfBackup } from './lineages.ts'
+
+/** Relates backups to the volumes and projects of one state. */
+export class Owners {
+  readonly #state: ClusterState
+  /** The volumes that were restored from a backup, by the lineage that they continue. */
+  readonly #heirs: Map<string | null, VolumeRecord[]>
+
+  constructor(state: ClusterState) {
+    this.#state = state
+    const lineages = inheritedLineages.all(state)
+    const heirs = [...lineages.keys()].flatMap(id => this.#intact(Number(id)) ?? [])
+    this.#heirs = Map.groupBy(heirs, one => lineages.get(String(one.id))!)
+  }
+
+  /** Returns the volume of which the backup was taken, or else one that was restored from its backups. */
+  volumeOf(backup: Entry): VolumeRecord | undefined {
+    return this.#original(backup) ?? this.#heirs.get(backup.lineage)?.[0]
+  }
+
+  /** Returns the backups that a token with this prefix may read. Null stands for any other caller. */
+  readableWith(prefix: string | null, backups: Entry[]): Entry[] {
+    if (prefix === null) return backups
+    const project = projectLookup(this.#state)(prefix)
+    const isWithin = (volume: VolumeRecord) => volume.name.startsWith(prefix)
+    return backups.filter(backup => {
+      const original = this.#original(backup)
+      if (original) return isWithin(original)
+      // A project from before release 3.0 has no ID, and neither have its earlier backups.
+      const isSameProject =
+        project?.id === undefined ||
+        (this.#isOwn(backup) && backup.manifest?.project?.id === project.id)
+      return isSameProject || this.#heirs.get(backup.lineage)?.some(isWithin)
+    })
+  }
+
+  #original(backup: Entry): VolumeRecord | undefined {
+    const id = backup.manifest?.volume_id
+    return id !== undefined && this.#isOwn(backup) ? this.#intact(id) : undefined
+  }
+
+  #isOwn(backup: Entry): boolean {
+    return this.#state.cluster_id.startsWith(originOfBackup(backup).cluster_id)
+  }
+
+  #intact(id: number): VolumeRecord | undefined {
+    const volume = volumeWithId(this.#state, id)
+    return volume && isIntact(volume) ? volume : undefined
+  }
+}
