@@ -19,7 +19,16 @@ const RETENTION_MS: u64 = 600_000;
 /// The slowest recent operations of all volumes.
 #[derive(Debug, Default)]
 pub struct SlowLog {
-    entries: Mutex<VecDeque<SlowOperation>>,
+    entries: Mutex<Entries>,
+}
+
+#[derive(Debug, Default)]
+struct Entries {
+    /// The operations, oldest first.
+    all: VecDeque<SlowOperation>,
+    /// The lowest latency among them. Every request of a saturated volume is slow, so most must be
+    /// rejected without a search.
+    fastest_us: u64,
 }
 
 impl SlowLog {
@@ -28,21 +37,26 @@ impl SlowLog {
         total_us >= SLOW_US
     }
 
-    /// Adds an operation, dropping another one if the log is full.
+    /// Adds an operation. A full log drops an expired one, or else the fastest, which may be the new one.
     pub fn record(&self, op: SlowOperation) {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        if entries.len() == ENTRIES_MAX {
-            let is_old = entries[0].at_ms.abs_diff(op.at_ms) > RETENTION_MS;
-            let fastest = (0..entries.len()).min_by_key(|at| entries[*at].total_us);
-            entries.remove(if is_old { 0 } else { fastest.unwrap_or(0) });
+        let Entries { all, fastest_us } = &mut *entries;
+        if all.len() == ENTRIES_MAX {
+            let is_old = all[0].at_ms.abs_diff(op.at_ms) > RETENTION_MS;
+            if !is_old && op.total_us <= *fastest_us {
+                return;
+            }
+            let dropped = all.iter().position(|one| is_old || one.total_us == *fastest_us);
+            all.remove(dropped.expect("one entry is the fastest"));
         }
-        entries.push_back(op);
+        all.push_back(op);
+        *fastest_us = all.iter().map(|one| one.total_us).min().expect("the log has an entry");
     }
 
     /// Returns up to `limit` operations, slowest first.
     pub fn slowest(&self, limit: usize) -> Vec<SlowOperation> {
         let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut list: Vec<SlowOperation> = entries.iter().cloned().collect();
+        let mut list: Vec<SlowOperation> = entries.all.iter().cloned().collect();
         list.sort_by_key(|op| std::cmp::Reverse(op.total_us));
         list.truncate(limit);
         list
@@ -93,8 +107,10 @@ mod tests {
         record(2_000_000, 0);
         (0..2 * ENTRIES_MAX).for_each(|_| record(SLOW_US, RETENTION_MS));
         assert_eq!(log.slowest(1)[0].total_us, 2_000_000);
+        record(SLOW_US + 1, RETENTION_MS);
+        assert_eq!(log.slowest(2)[1].total_us, SLOW_US + 1);
         record(SLOW_US, RETENTION_MS + 1);
-        assert_eq!(log.slowest(1)[0].total_us, SLOW_US);
+        assert_eq!(log.slowest(1)[0].total_us, SLOW_US + 1);
         assert_eq!(log.slowest(usize::MAX).len(), ENTRIES_MAX);
     }
 }
