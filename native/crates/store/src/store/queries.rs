@@ -216,13 +216,7 @@ impl Store {
     ///
     /// Returns `None` if that op is needed: it would fail or wait for a write, an index page is not cached, the
     /// missing checksums are not in one page on the disk, or the blocks are neither all in memory nor all in consecutive cells.
-    pub fn plan_read(
-        &mut self,
-        pg: PgId,
-        layer: LayerId,
-        block: u64,
-        blocks: u32,
-    ) -> Option<ReadPlan> {
+    pub fn plan_read(&self, pg: PgId, layer: LayerId, block: u64, blocks: u32) -> Option<ReadPlan> {
         let run = (pg, layer, block, blocks);
         if self.is_fenced() { None } else { self.cx.plan_read(run, &self.queue) }
     }

@@ -2,14 +2,16 @@
 //!
 //! While the store thread sleeps, it lends out its member and its store. A borrower has the member
 //! approve a read and the store plan it, and then reads the disk on its own ring. The result is the
-//! same as if the store thread had started that read at that moment.
+//! same as if the store thread had started that read at that moment. A plan changes nothing, so the lanes
+//! of a volume make theirs at the same time.
 //!
 //! The thread still has to notice a slow or stalled disk. A loan therefore lasts only for a short time
 //! after the thread has seen a fast read of its own. When it expires, the next read takes the ordinary
 //! path, and renews it.
 
 use std::ptr::NonNull;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, RwLock};
 
 use shoal_engine::member::{ApprovedRead, Member, ReadLayers};
 use shoal_store::{CellRead, ReadPlan, Store};
@@ -44,18 +46,27 @@ struct Loan {
 // SAFETY: the pointers stand for `&Member`, `&mut Store` and `&Arc<DiskFile>`, which are all `Send`.
 unsafe impl Send for Loan where for<'a> (&'a Member, &'a mut Store, &'a Arc<DiskFile>): Send {}
 
+// SAFETY: a shared loan gives only `&Member`, `&Store` and `&Arc<DiskFile>`, whose targets are all `Sync`.
+unsafe impl Sync for Loan where for<'a> (&'a Member, &'a Store, &'a Arc<DiskFile>): Sync {}
+
 #[derive(Default)]
 struct Slot {
-    loan: Option<Loan>,
+    loan: RwLock<Option<Loan>>,
     /// The number of direct disk reads that I/O threads have started, and that the store thread has
     /// not counted yet.
-    reads: u64,
+    reads: AtomicU64,
+}
+
+impl Slot {
+    fn set(&self, loan: Option<Loan>) {
+        *self.loan.write().expect("a panic aborts the process") = loan;
+    }
 }
 
 /// The store thread's side: decides when direct reads are permitted.
 #[derive(Default)]
 pub(crate) struct DirectReads {
-    slot: Arc<Mutex<Slot>>,
+    slot: Arc<Slot>,
     until_us: u64,
     paused_until_us: u64,
 }
@@ -63,21 +74,17 @@ pub(crate) struct DirectReads {
 /// The access of other threads to a store, for the reads that they make directly.
 struct Borrower {
     sender: Sender<StoreMessage>,
-    slot: Arc<Mutex<Slot>>,
+    slot: Arc<Slot>,
 }
 
 /// A guard that takes the store back from the I/O threads when it is dropped, so that direct reads
 /// end.
-struct Recall<'a>(&'a Mutex<Slot>);
+struct Recall<'a>(&'a Slot);
 
 impl Drop for Recall<'_> {
     fn drop(&mut self) {
-        lock(self.0).loan = None;
+        self.0.set(None);
     }
-}
-
-fn lock(slot: &Mutex<Slot>) -> MutexGuard<'_, Slot> {
-    slot.lock().expect("a panic aborts the process")
 }
 
 impl DirectReads {
@@ -91,7 +98,7 @@ impl DirectReads {
     pub(super) fn on_read(&mut self, latency_us: u64, now_us: u64) -> u64 {
         let is_permitted = latency_us < FAST_READ_US && now_us >= self.paused_until_us;
         self.until_us = if is_permitted { now_us + LOAN_US } else { 0 };
-        std::mem::take(&mut lock(&self.slot).reads)
+        self.slot.reads.swap(0, Ordering::Relaxed)
     }
 
     /// Records a request of another member's resync.
@@ -116,7 +123,7 @@ impl DirectReads {
         let store = store.into();
         let file = file.into();
         let _recall = Recall(&self.slot);
-        lock(&self.slot).loan = Some(Loan { member, store, file, until_us: self.until_us });
+        self.slot.set(Some(Loan { member, store, file, until_us: self.until_us }));
         sleep()
     }
 }
@@ -130,32 +137,34 @@ impl LocalStore for Borrower {
         if !request.is_read() {
             return None;
         }
-        let mut slot = self.slot.try_lock().ok()?;
+        let lent = self.slot.loan.try_read().ok()?;
         // A message in the mailbox may be a reason to refuse the read.
         let loan =
-            slot.loan.as_mut().filter(|loan| now_us < loan.until_us && self.sender.is_drained())?;
+            lent.as_ref().filter(|loan| now_us < loan.until_us && self.sender.is_drained())?;
         // SAFETY: `lend` holds these borrows and does not use them until it has ended the loan, for which
-        // it needs the lock that this thread holds.
+        // it needs the lock that this thread shares. Only `cache_checksums` writes, under the exclusive lock.
         let (member, store, file) =
-            unsafe { (loan.member.as_ref(), loan.store.as_mut(), loan.file.as_ref()) };
+            unsafe { (loan.member.as_ref(), loan.store.as_ref(), loan.file.as_ref()) };
         let read = plan(member.approve_read(request)?, store, file)?;
-        slot.reads += u64::from(matches!(read, DirectRead::Disk(_)));
+        if matches!(read, DirectRead::Disk(_)) {
+            self.slot.reads.fetch_add(1, Ordering::Relaxed);
+        }
         Some(read)
     }
 
     /// Adds the checksums that a direct read has fetched to the store's cache. It does nothing
-    /// while the store thread is awake.
+    /// while the store thread is awake, or another thread plans a read.
     fn cache_checksums(&self, read: &CellRead, page: &[u8]) {
-        if let Ok(mut slot) = self.slot.try_lock()
-            && let Some(loan) = &mut slot.loan
+        if let Ok(mut lent) = self.slot.loan.try_write()
+            && let Some(loan) = lent.as_mut()
         {
-            // SAFETY: as in `plan_read`.
+            // SAFETY: as in `plan_read`, and this thread has the lock alone.
             unsafe { loan.store.as_mut() }.cache_checksums(read, page);
         }
     }
 }
 
-fn plan(read: ApprovedRead<'_>, store: &mut Store, file: &Arc<DiskFile>) -> Option<DirectRead> {
+fn plan(read: ApprovedRead<'_>, store: &Store, file: &Arc<DiskFile>) -> Option<DirectRead> {
     let ApprovedRead { volume, pg, layers, block, blocks } = read;
     if blocks > BLOCKS_MAX {
         return None;
@@ -278,5 +287,13 @@ mod tests {
         reads.on_resync_read(start);
         reads.on_read(100, start);
         assert!(!asleep(&reads, current, start), "a resync is throttled");
+
+        let mut reads = DirectReads { slot: reads.slot, ..DirectReads::default() };
+        reads.on_read(100, start);
+        let beside_another = || reads.slot.loan.read().is_ok_and(|_held| is_direct(current, start));
+        assert!(
+            reads.lend((&member, &mut store, &file), start, beside_another),
+            "two threads plan"
+        );
     }
 }
