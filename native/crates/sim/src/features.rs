@@ -113,6 +113,8 @@ pub struct Features {
     pub(crate) double_faults: bool,
     /// After the final checks, machines are restored from images that no other replica can reveal.
     pub(crate) restores: bool,
+    /// Heads are divided into lanes and joined again at random.
+    pub(crate) lanes: bool,
     /// Members do not verify their replicas after a start (rule 34). This only serves to detect
     /// mutants, because the resync of that rule repairs much of what they leave behind.
     pub(crate) no_verification: bool,
@@ -152,7 +154,7 @@ impl Features {
         WORKLOADS[self.workload].1
     }
 
-    fn additions(&mut self) -> [(&'static str, &mut bool); 22] {
+    fn additions(&mut self) -> [(&'static str, &mut bool); 23] {
         [
             ("calm", &mut self.calm),
             ("liveness", &mut self.liveness),
@@ -176,6 +178,7 @@ impl Features {
             ("virtual-peers", &mut self.virtual_peers),
             ("double-faults", &mut self.double_faults),
             ("restores", &mut self.restores),
+            ("lanes", &mut self.lanes),
         ]
     }
 
@@ -194,6 +197,7 @@ fn percent_in_all(addition: &str, workload: Workload) -> u64 {
         ("double-faults", Workload::Plain | Workload::Erasure) => 30,
         ("sites" | "tie-breaker" | "outages" | "virtual-peers" | "double-faults", _) => 0,
         ("audits" | "block-status" | "zeros" | "restores", _) => 30,
+        ("lanes", _) => 50,
         _ => 70,
     }
 }

@@ -62,6 +62,7 @@ pub struct Report {
     takeovers: u64,
     removals: u64,
     joins: u64,
+    divisions: u64,
     restored_disks: u64,
     refused_clones: u64,
     repaired_chunks: u64,
@@ -106,6 +107,7 @@ impl Report {
         self.takeovers += counts.takeovers;
         self.removals += counts.removals;
         self.joins += counts.joins;
+        self.divisions += counts.divisions;
         self.refused_clones += counts.refused_clones;
         self.repaired_chunks += counts.repaired_chunks;
         self.restored_disks += counts.restored_disks;
@@ -209,6 +211,9 @@ impl fmt::Display for Report {
             self.removals,
             self.joins
         )?;
+        if self.divisions > 0 {
+            writeln!(f, "{} divisions into lanes", self.divisions)?;
+        }
         writeln!(
             f,
             "{} disks restored with their peer, {} clones refused, {} erased chunks repaired",

@@ -176,22 +176,38 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::BetterSideExcluded, "sites,outages", 7),
     (Mutant::RelapseAwaitsReport, "paths", 115),
     (Mutant::IsolatedVoterClaimsFirst, "tie-breaker,sites", 2),
-    (Mutant::WitnessLinkTakenForPort, "all", 9_300_060),
+    (
+        Mutant::WitnessLinkTakenForPort,
+        "plain,liveness,paths,sites,lifecycle,batches,cache,passing-faults,partial-passes",
+        9_300_060,
+    ),
     (
         Mutant::GonePeerProvedPerDisk,
         "plain,liveness,paths,sites,batches,aimed-losses,cache,block-status,passing-faults,store-upgrade,restricted",
         9_300_082,
     ),
     (Mutant::SideEvictedInPart, "plain,liveness,paths,sites,outages", 13_010_037),
-    (Mutant::RevisionReadmitsSevered, "all", 9_340_601),
+    (
+        Mutant::RevisionReadmitsSevered,
+        "compression,paths,lifecycle,batches,aimed-losses,cache,partial-passes,read-leases,store-upgrade",
+        9_340_601,
+    ),
     (
         Mutant::BetterSideEvictedEarly,
         "snapshots,liveness,paths,sites,lifecycle,aimed-losses,cache,passing-faults,outages,partial-passes,read-leases,store-upgrade,restricted",
         12_410_014,
     ),
-    (Mutant::IsolatedLeaderEvicts, "all", 9_361_144),
+    (
+        Mutant::IsolatedLeaderEvicts,
+        "snapshots,paths,lifecycle,aimed-losses,cache,passing-faults,partial-passes,read-leases,store-upgrade",
+        9_361_144,
+    ),
     // This needs an audit just after a resync.
-    (Mutant::SettleAwaitsView, "all", 9_310_043),
+    (
+        Mutant::SettleAwaitsView,
+        "compression,liveness,paths,audits,batches,aimed-losses,passing-faults,partial-passes,store-upgrade",
+        9_310_043,
+    ),
     // These need a restricted client.
     (Mutant::ProxyNeverMoves, "shared,restricted,calm", 28),
     (Mutant::WithdrawalWithoutFence, "shared,restricted", 0),
@@ -234,7 +250,11 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
         9_320_295,
     ),
     // These need a salvage, a silent loss of writes, or a corrupt last write.
-    (Mutant::SalvageReadsZeros, "all", 9_340_756),
+    (
+        Mutant::SalvageReadsZeros,
+        "splits,calm,liveness,paths,audits,lifecycle,aimed-losses,cache,passing-faults,partial-passes,store-upgrade,restricted",
+        9_340_756,
+    ),
     (Mutant::SalvageKeepsUnprovenRows, "erasure,double-faults", 32),
     (Mutant::StaleShardOutlivesSalvage, "erasure,double-faults", 33),
     (Mutant::AuditWithoutVote, "plain,audits", 5),
@@ -244,6 +264,13 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::UnacknowledgedWriteKept, "plain,double-faults", 0),
     (Mutant::FallbackIgnoresStamp, "plain,double-faults", 18),
     (Mutant::GivenUpWriteForgotten, "plain,double-faults", 10),
+    // These need divided heads, and the last three a volume with data in several PGs.
+    (Mutant::ReleasedBeforeLanes, "snapshots,lanes", 1),
+    (Mutant::LaneLeavesWithRequests, "snapshots,lanes", 1),
+    (Mutant::SequenceNotRaised, "snapshots,lanes", 0),
+    (Mutant::SweepJoinedAtFastestLane, "snapshots,lanes", 13),
+    (Mutant::LanesCutSeparately, "snapshots,lanes", 40),
+    (Mutant::OneLaneReportsCut, "snapshots,lanes", 421),
     // These need restored machines.
     (Mutant::UnverifiedReplicaLeftAlone, "plain,restores", 1),
     (Mutant::PositionNotAnnounced, "plain,restores", 1),

@@ -58,7 +58,7 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     // Under the oracle, the operator could not give up a PG whose last shards were all damaged.
     ("erasure,partial-passes,read-leases,store-upgrade", 9_701_228),
     // The old cluster served before the recovered one had chosen its replicas.
-    ("all", 9_361_263),
+    ("options,calm,liveness,lifecycle,batches,cache,passing-faults,restricted,restores", 9_361_263),
     // It served a shared volume, whose requests have no head epoch.
     ("recovery", 10_200_093),
     // A peer missed the exclusion of its site, and the other site had no head that waited for it.
@@ -76,9 +76,15 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     // The operator wiped a late disk, although the only selected replica had failed.
     ("snapshots,partial-passes,read-leases", 20_000_074),
     // A leader with a slow clock waited for the late disks beyond the time for the convergence.
-    ("all", 270_120_515),
+    (
+        "recovery,calm,paths,batches,block-status,passing-faults,partial-passes,read-leases,store-upgrade,restricted,zeros",
+        270_120_515,
+    ),
     // A block of which a salvage had no trace read as zeros.
-    ("all", 9_340_756),
+    (
+        "splits,calm,liveness,paths,audits,lifecycle,aimed-losses,cache,passing-faults,partial-passes,store-upgrade,restricted",
+        9_340_756,
+    ),
 ];
 
 /// Returns the `fixed` seeds. The full run adds `count` seeds that no other version has tested, and
@@ -217,6 +223,13 @@ fn restored_machines_serve_no_outdated_data() {
 fn suspended_virtual_peers_serve_no_outdated_data() {
     let report = run_seeds("shared,virtual-peers", sample(1..2, 200));
     assert!(report.to_string().contains("suspension"));
+}
+
+#[test]
+fn seeds_with_divided_heads_pass() {
+    let first = first_seed_of_version();
+    let report = run_seeds("mixed,cache,lanes", (1..2).chain(first..first + sized(0, 110, 440)));
+    assert!(report.to_string().contains("divisions into lanes"));
 }
 
 #[test]

@@ -203,6 +203,29 @@ pub enum HeadEvent {
     },
 }
 
+impl HeadEvent {
+    /// Returns the PG views that the event carries.
+    pub fn views(&self) -> &[PgView] {
+        match self {
+            Self::View(view) | Self::ViewRefreshed { view, .. } => std::slice::from_ref(view),
+            Self::Granted { views, .. } | Self::Chain { views, .. } => views,
+            _ => &[],
+        }
+    }
+
+    /// Returns whether the event comes from the connections, the cache or the timers of the head's thread.
+    pub fn is_of_thread(&self) -> bool {
+        matches!(
+            self,
+            Self::Reply { .. }
+                | Self::Connected { .. }
+                | Self::Disconnected { .. }
+                | Self::Cache(_)
+                | Self::Tick
+        )
+    }
+}
+
 /// An output of [`Head::handle`](super::Head::handle). The caller must execute commands in order.
 #[derive(Clone, Debug)]
 pub enum HeadCommand {
@@ -380,6 +403,8 @@ pub struct HeadStatus {
     pub oldest_arrived_us: u64,
     /// The time at which the session lease expires; 0 if there is no lease.
     pub lease_valid_until_us: u64,
+    /// The number of lanes among which the volume is divided; 0 if its head is whole.
+    pub lanes: u8,
 }
 
 /// The stages of a head's life cycle.

@@ -67,9 +67,20 @@ pub(super) fn apply(sub: &mut SubRequest, cx: &Context) -> Result<(), ClientErro
     Ok(())
 }
 
+/// Returns the first byte from `at` on that may be written and belongs to this head's PGs, or else `end`.
+pub(super) fn next_to_visit(scope: Scope, mut at: u64, end: u64, cx: &Context) -> u64 {
+    loop {
+        let written = hole_end(scope, at, end, cx);
+        at = cx.pgs.foreign_end(written, end);
+        if at == written {
+            return at;
+        }
+    }
+}
+
 /// Returns where the unwritten range that begins at `at` ends, at most at `end`. Unlike in
 /// `Extents::hole_end`, a lost extent does not count as unwritten.
-pub(super) fn hole_end(scope: Scope, at: u64, end: u64, cx: &Context) -> u64 {
+fn hole_end(scope: Scope, at: u64, end: u64, cx: &Context) -> u64 {
     let end = cx.extents.hole_end(scope, at, end);
     let chain = cx.layers.chain();
     let is_intact = chain.lost.is_empty() && chain.ancestors.iter().all(|one| one.lost.is_empty());

@@ -14,6 +14,8 @@
 //! - `takeover` resolves the writes of earlier heads in a PG before it serves clients.
 //! - `layers` cuts snapshots, and merges layers in the background.
 //! - `splits` moves the work in flight to the halves of PGs that have split.
+//! - `end` releases or fences the head.
+//! - `lanes` divides a busy volume among several heads.
 //! - `timeouts` resends, fails over and reports after a broken connection or a tick.
 //!
 //! They share two kinds of state, neither of which imports them: the `sub_request`s and, beneath
@@ -25,6 +27,8 @@ mod api;
 mod chain;
 mod context;
 mod encrypted_read;
+mod end;
+mod lanes;
 mod layers;
 mod lost;
 mod read;
@@ -62,6 +66,7 @@ pub use chain::{
     Stall, SweepTask,
 };
 pub use encrypted_read::EncryptedRead;
+pub use lanes::{DivisibleHead, Instruction, LANES_MAX, Lane, LaneOrder, LaneReport, PAUSE_US_MAX};
 
 /// The state machine that orders and replicates the I/O of one volume.
 ///
@@ -73,6 +78,8 @@ pub struct Head {
     /// Whether `HeadCommand::Active` has been emitted.
     announced: bool,
     close_deadline_us: u64,
+    /// Whether the lanes of a divided head have requests, for which a release waits.
+    has_routed_requests: bool,
     batches_installs: bool,
     alarm: Alarm,
     cx: Context,
@@ -102,6 +109,7 @@ impl Head {
             phase: HeadPhase::Waiting,
             announced: false,
             close_deadline_us: u64::MAX,
+            has_routed_requests: false,
             batches_installs: config.batches_installs,
             alarm: Alarm::default(),
             throttle: Throttle::new(config.chain.limits),
@@ -125,14 +133,25 @@ impl Head {
     /// in-sync member or more than 33 targets. Also if the head exhausts its 48-bit sequence
     /// numbers.
     pub fn handle(&mut self, now_us: u64, event: HeadEvent, commands: &mut Vec<HeadCommand>) {
-        self.cx.env.now_us = self.cx.env.now_us.max(now_us);
         if self.is_stopped() {
+            self.cx.env.now_us = self.cx.env.now_us.max(now_us);
             self.handle_after_stop(event);
+            append(commands, &mut self.cx.env.commands);
         } else {
-            self.dispatch(event);
-            self.release_throttled();
-            self.run_ready_work();
+            self.drive(now_us, commands, |head| head.dispatch(event));
         }
+    }
+
+    /// Changes a head that has not stopped, and runs the work that this makes possible.
+    #[inline]
+    fn drive(&mut self, now_us: u64, commands: &mut Vec<HeadCommand>, act: impl FnOnce(&mut Self)) {
+        if self.is_stopped() {
+            return;
+        }
+        self.cx.env.now_us = self.cx.env.now_us.max(now_us);
+        act(self);
+        self.release_throttled();
+        self.run_ready_work();
         if self.batches_installs && self.takeover.is_running_anywhere() {
             takeover::batch_installs(&mut self.cx.env.commands, &self.cx.grant);
         }
@@ -144,6 +163,12 @@ impl Head {
     /// is pending.
     pub fn next_deadline_us(&self) -> Option<u64> {
         self.alarm.deadline_us()
+    }
+
+    /// Declares how long the caller's own work has delayed the replies that follow, in microseconds. The
+    /// head subtracts that from the latency by which it chooses the replica to read from.
+    pub fn set_own_delay_us(&mut self, delay_us: u64) {
+        self.cx.env.own_delay_us = delay_us;
     }
 
     /// Returns a snapshot for monitoring. It takes time linear in the number of PGs and requests.
@@ -161,6 +186,7 @@ impl Head {
             sub_requests_in_flight: self.subs.len() as u32,
             oldest_arrived_us: self.admission.oldest_arrived_us().unwrap_or(0),
             lease_valid_until_us: self.cx.grant.lease_until_us,
+            lanes: 0,
         }
     }
 
@@ -243,7 +269,7 @@ impl Head {
     }
 
     fn admit(&mut self, op_id: u64, op: ClientOp, throttled_us: u64) {
-        if let Some(op) = self.drain.hold(op_id, op, &self.cx) {
+        if let Some(op) = self.drain.hold(op_id, op, throttled_us, &self.cx) {
             mutant!(CacheInvalidatedBeforeLock => if op.is_write() {
                 self.cx.invalidate_cached(op.range().start / 4096..op.range().end.div_ceil(4096));
             });
@@ -644,8 +670,13 @@ impl Head {
         if cx.grant.is_granted() && old.readable.highest() != Some(cx.layers.top()) {
             cx.open_everywhere(cx.layers.top());
         }
-        for (op_id, op) in self.drain.release(&self.cx) {
-            self.admit(op_id, op, 0);
+        self.admit_held();
+    }
+
+    /// Admits the requests that a drain or a pause has held, if that is over.
+    fn admit_held(&mut self) {
+        for held in self.drain.release(&self.cx) {
+            self.admit(held.op_id, held.op, held.throttled_us);
         }
     }
 
@@ -654,6 +685,7 @@ impl Head {
     fn follow_placement(&mut self) {
         let Some((placement, min_in_sync)) = self.cx.changed_placement() else { return };
         cover!("policy changed");
+        assert!(self.cx.pgs.share().is_none(), "the policy changed under a divided head");
         let admitted = self.drain.take_admitted(|op_id| self.admission.contains(op_id));
         mutant!(WritesDuringDrain => self.fail_all(ClientError::Closed));
         assert!(admitted.len() == self.admission.len(), "the policy changed under a request");
@@ -666,7 +698,13 @@ impl Head {
     /// Advances the work on the volume's layers: a snapshot, a merge or flatten, and a drain before
     /// a change of policy. Each begins only when the takeover is complete.
     fn advance_layers(&mut self) {
-        let is_idle = self.admission.len() == 0;
+        let share = self.cx.pgs.share();
+        if share.is_some_and(|share| share.lane.is_none()) {
+            // This is the front of a divided head, and its lanes do the work.
+            return;
+        }
+        // A lane cannot know whether the others are idle.
+        let is_idle = share.is_none() && self.admission.len() == 0;
         self.cutter.advance(&self.subs, &mut self.cx);
         if self.phase == HeadPhase::Active {
             self.sweeper.advance(is_idle, &mut self.subs, &mut self.cx);
@@ -690,79 +728,5 @@ impl Head {
             self.stop(HeadPhase::Fenced, ClientError::Deleted, HeadCommand::Fenced { installed });
         }
         self.cx.grant.check_reply(reply)
-    }
-}
-
-/// The handling of a head's end, when it is released or fenced.
-impl Head {
-    fn is_stopped(&self) -> bool {
-        matches!(self.phase, HeadPhase::Released | HeadPhase::Fenced)
-    }
-
-    /// Handles an event after the head has stopped. Client requests fail, and other events are
-    /// ignored.
-    fn handle_after_stop(&mut self, event: HeadEvent) {
-        if let HeadEvent::Request { op_id, .. } = event {
-            let error = match self.phase {
-                HeadPhase::Fenced => ClientError::Fenced,
-                _ => ClientError::Closed,
-            };
-            self.cx.env.refuse(op_id, error);
-        }
-    }
-
-    /// Completes an orderly release once no request is in flight or the deadline has passed (rule
-    /// 28).
-    ///
-    /// Reads must stop before `Released` is emitted, because the cluster may then start the next
-    /// head without waiting for the lease to expire.
-    fn finish_closing(&mut self) {
-        if self.phase != HeadPhase::Closing {
-            return;
-        }
-        invariant!(!self.throttle.has_requests(), "a closing head has admitted every request");
-        let has_requests = self.admission.len() > 0 || self.drain.has_requests();
-        if has_requests && self.cx.env.now_us < self.close_deadline_us {
-            return;
-        }
-        if self.cx.grant.is_granted() {
-            self.writer.watermarks.send_all(&mut self.cx);
-        }
-        self.stop(HeadPhase::Released, ClientError::Closed, HeadCommand::Released);
-    }
-
-    /// Stops the head because a newer one exists. No request in flight can complete any more.
-    fn fence(&mut self, installed: HeadEpoch) {
-        cover!("fenced by a newer head");
-        self.stop(HeadPhase::Fenced, ClientError::Fenced, HeadCommand::Fenced { installed });
-    }
-
-    fn stop(&mut self, phase: HeadPhase, error: ClientError, last_command: HeadCommand) {
-        assert!(!self.is_stopped(), "a head stops once");
-        self.phase = phase;
-        self.fail_all(error);
-        self.cx.env.emit(last_command);
-    }
-
-    /// Fails all client requests with `error` in arrival order, and drops all work in progress.
-    fn fail_all(&mut self, error: ClientError) {
-        self.admission.fail_all(error, &mut self.cx.env);
-        self.drain.fail_all(error, &mut self.cx.env);
-        self.throttle.fail_all(error, &mut self.cx.env);
-        self.cx.links.forget_all();
-        self.cx.layers.drop_orders();
-        self.cutter = Cutter::default();
-        self.sweeper = Sweeper::default();
-        self.clear_requests();
-    }
-
-    /// Drops all client requests and sub-requests, without completing them.
-    fn clear_requests(&mut self) {
-        self.admission.clear();
-        self.subs.clear();
-        self.cx.ready.clear();
-        self.cx.keys.take_waiting();
-        self.writer.clear();
-        self.reader = Reader::default();
     }
 }

@@ -36,3 +36,12 @@ fn reads_stay_on_a_replica_that_has_stalled_once() {
         assert!((0..50).all(|_| read(&mut harness, None) == preferred));
     }
 }
+
+#[test]
+fn reads_stay_on_a_replica_whose_latency_is_that_of_the_heads_own_thread() {
+    let mut harness = Harness::active(ReadMode::Lease);
+    harness.event(HeadEvent::Lease { valid_until_us: u64::MAX });
+    let preferred = read(&mut harness, None);
+    harness.head.set_own_delay_us(19_000);
+    assert!((0..100).all(|_| read(&mut harness, Some(preferred)) == preferred));
+}

@@ -6,6 +6,7 @@ mod cut;
 mod extents;
 pub mod harness;
 mod io;
+mod lanes;
 mod load;
 mod promoted;
 mod roll_forward;

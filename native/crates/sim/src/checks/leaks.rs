@@ -17,8 +17,8 @@ const SUB_REQUESTS_PER_SWEEP: u32 = 200;
 /// Checks that the work in flight at the heads is bounded. This must hold under any faults.
 pub fn check_bounds(cx: &Context) {
     let pg_count = cx.committed.pg_counts.values().copied().fold(cx.plan.pg_count, u32::max);
-    for head in cx.heads.values() {
-        let status = head.head.status();
+    let lanes = cx.lanes.values().filter_map(|process| Some(process.lane.as_ref()?.status()));
+    for status in cx.heads.values().map(|head| head.head.status()).chain(lanes) {
         let max = SUB_REQUESTS_PER_OP * status.ops_in_flight
             + SUB_REQUESTS_PER_PG * pg_count
             + cx.plan.snapshots.map_or(0, |_| SUB_REQUESTS_PER_SWEEP);
@@ -28,8 +28,11 @@ pub fn check_bounds(cx: &Context) {
     }
 }
 
-/// Checks that the heads of the idle cluster have no requests.
+/// Checks that the heads of the idle cluster have no requests and no lanes.
 pub fn check_idle_heads(cx: &Context) {
+    if let Some(lane) = cx.lanes.values().next() {
+        return cx.fail(format!("a lane of head {} has not ended", lane.head));
+    }
     for head in cx.heads.values() {
         let status = head.head.status();
         // On a full disk, a flatten may retry forever.

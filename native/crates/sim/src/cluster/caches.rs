@@ -10,6 +10,7 @@ use shoal_engine::cache::{CacheCommand, CacheEvent, CacheIndex, Fill, Hit, SlotW
 use shoal_engine::head::HeadEvent;
 use shoal_types::BLOCK_BYTES;
 
+use super::lanes::lanes_on;
 use crate::context::{CacheTask, Context, Event};
 
 /// The sizes of the devices. The small ones evict all the time.
@@ -98,7 +99,7 @@ impl Caches {
                 cx.fail(format!("the cache of peer {peer} is corrupt without a fault"));
             }
             self.devices.remove(&peer);
-            for head in cx.heads_on(peer) {
+            for head in cx.heads_on(peer).into_iter().chain(lanes_on(peer, cx)) {
                 events
                     .extend([false, true].map(|is_there| (head, CacheEvent::Available(is_there))));
             }

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use shoal_engine::client::OpResult;
 use shoal_engine::head::{ClientError, ClientOp, ClientReply, Segment};
-use shoal_types::{BLOCK_BYTES, HeadEpoch, VolumeId};
+use shoal_types::{BLOCK_BYTES, HeadEpoch, Layout, VolumeId};
 
 use crate::checks::{
     Checks, Histories, OpKind, PendingOp, Timeline, recoveries_before, sector_values,
@@ -304,7 +304,9 @@ impl Clients {
             }
             (OpKind::Write(value), Ok(ClientReply::Written)) => {
                 checks.histories.add(pending, Some(end), |_| Action::Write(value));
-                checks.check_acknowledged(pending, value, cx);
+                if !self.may_be_overwritten(pending, cx) {
+                    checks.check_acknowledged(pending, value, cx);
+                }
             }
             (OpKind::Read, Ok(ClientReply::Read(segments))) => {
                 add_read(pending, end, segments, &mut checks.histories, cx);
@@ -329,6 +331,16 @@ impl Clients {
             (_, Err(_)) => self.on_read_failed(pending, &checks.histories, cx),
             (kind, result) => cx.fail(format!("{kind:?} was answered with {result:?}")),
         }
+    }
+
+    /// Returns whether the next write to the same blocks or rows may have started before this one is
+    /// acknowledged. A lane releases its lock before its result has reached the front.
+    fn may_be_overwritten(&self, write: &PendingOp, cx: &Context) -> bool {
+        let blocks = write.from / SECTORS..(write.from + write.count).div_ceil(SECTORS);
+        let rows = |layout: Layout| layout.blocks_of(layout.rows_of(blocks.clone()));
+        let mut locked = cx.plan.layout.map_or(blocks.clone(), rows);
+        cx.heads.get(&write.head).is_some_and(|process| process.head.lanes() > 0)
+            && !locked.all(|block| self.has_no_pending_write(write.volume, block))
     }
 
     /// Counts a read that failed with a permitted error. A final read is issued again.

@@ -353,7 +353,10 @@ impl Connections {
 
 fn requester_peer(requester: Requester, cx: &Context) -> Option<u64> {
     match requester {
-        Requester::Head(head) => cx.heads.get(&head).map(|h| h.peer),
+        Requester::Head(head) => {
+            let lane = || cx.lanes.get(&head).map(|lane| lane.peer);
+            cx.heads.get(&head).map(|h| h.peer).or_else(lane)
+        }
         Requester::Member(disk) => Some(cx.plan.peer_of(disk)),
     }
 }

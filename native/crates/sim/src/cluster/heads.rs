@@ -1,13 +1,15 @@
-//! The running heads, each a production `Head`. This module delivers their events, schedules their
+//! The running heads, each a production `DivisibleHead`. This module delivers their events, schedules their
 //! timers, and executes their commands against the simulated network and cluster state.
 
 use shoal_engine::cache::CacheEvent;
 use shoal_engine::head::{
-    ClientOp, Head, HeadCommand, HeadConfig, HeadEvent, ReadMode, ReportReason,
+    ClientError, ClientOp, DivisibleHead, HeadCommand, HeadConfig, HeadEvent, ReadMode,
+    ReportReason,
 };
 use shoal_types::{BLOCK_BYTES, HeadEpoch, PgView, mutant};
 
 use super::SimCluster;
+use super::lanes::{deliver_event, disturb_orders, drop_lane, send_orders};
 use crate::checks::{Checks, is_snapshot_read, recoveries_before};
 use crate::context::{Context, Event, HeadProcess, Requester, ToCluster};
 
@@ -23,6 +25,18 @@ pub struct Launch {
     pub views: Vec<PgView>,
     pub used: u64,
     pub valid_until_us: u64,
+}
+
+/// What one call of a head or of a lane has ordered.
+pub(super) struct Output {
+    /// The ID of the head or of the lane.
+    pub id: u64,
+    /// The ID of the head, in whose name a lane reports to the cluster.
+    pub head: u64,
+    pub peer: u64,
+    pub commands: Vec<HeadCommand>,
+    /// Whether this is the last output of a lane.
+    pub has_ended: bool,
 }
 
 impl SimCluster {
@@ -44,7 +58,9 @@ impl SimCluster {
             peer,
             volume,
             head_epoch,
-            head: Head::new(config),
+            head: DivisibleHead::new(config),
+            lanes: Vec::new(),
+            close_deadline_us: 0,
             active: false,
             used,
             generation,
@@ -66,38 +82,68 @@ impl SimCluster {
     }
 
     pub fn head_event(&mut self, id: u64, mut event: HeadEvent, cx: &mut Context) {
-        let Some(peer) = cx.heads.get(&id).map(|h| h.peer) else { return };
+        let Some(peer) = cx.heads.get(&id).map(|h| h.peer) else {
+            let output = deliver_event(id, event, cx);
+            return output.into_iter().for_each(|output| self.execute_output(output, cx));
+        };
         if let Some(wait) = cx.remaining_pause_us(peer) {
             return cx.defer(wait, Event::HeadInput { head: id, event });
         }
         if let HeadEvent::Chain { chain, .. } = &mut event {
             chain.is_cached = cx.plan.has_caches;
+            disturb_orders(id, chain, cx);
         }
-        let local_us = cx.local_us(peer);
-        let mut commands = Vec::new();
         if let HeadEvent::Resize { size_bytes } = event {
             let used = cx.used_blocks(size_bytes);
             cx.heads.get_mut(&id).expect("checked above").used = used;
         }
         let process = cx.heads.get_mut(&id).expect("checked above");
         process.is_dismissed |= matches!(event, HeadEvent::Revoked | HeadEvent::Close { .. });
-        process.head.handle(local_us, event, &mut commands);
+        if let HeadEvent::Close { deadline_us } = event {
+            process.close_deadline_us = deadline_us;
+        }
+        let output =
+            drive_head(id, cx, |head, now_us, commands| head.handle(now_us, event, commands));
+        self.execute_output(output.expect("checked above"), cx);
+    }
+
+    pub(super) fn execute_output(&mut self, output: Output, cx: &mut Context) {
+        let Output { id, head, peer, commands, has_ended } = output;
         for command in commands {
-            self.execute_head_command(id, peer, command, cx);
+            self.execute_head_command((head, id), peer, command, cx);
         }
         schedule_head_tick(id, cx);
-    }
-
-    pub(super) fn tick_head(&mut self, id: u64, cx: &mut Context) {
-        if let Some(process) = cx.heads.get_mut(&id) {
-            process.tick_due = false;
-            self.head_event(id, HeadEvent::Tick, cx);
+        if has_ended {
+            drop_lane(id, &mut self.connections, cx);
         }
     }
 
-    fn execute_head_command(&mut self, id: u64, peer: u64, command: HeadCommand, cx: &mut Context) {
+    /// Executes a command of `id`, which is `head` itself or one of its lanes.
+    fn execute_head_command(
+        &mut self,
+        (head, id): (u64, u64),
+        peer: u64,
+        command: HeadCommand,
+        cx: &mut Context,
+    ) {
         let Some(command) = self.on_shared_head_command(id, command, cx) else { return };
         match command {
+            HeadCommand::Decrypt { op_id, read, trace, .. } => {
+                let complete = HeadCommand::Complete { op_id, result: Ok(read.decrypt()), trace };
+                self.execute_head_command((head, id), peer, complete, cx);
+            }
+            HeadCommand::Complete { op_id, result, .. } if is_snapshot_read(op_id) => {
+                self.checks.on_snapshot_read(op_id, result, cx)
+            }
+            HeadCommand::Complete { op_id, result, .. } => {
+                self.clients.on_completed(op_id, result, &mut self.checks, cx)
+            }
+            HeadCommand::Active { .. }
+            | HeadCommand::Report { .. }
+            | HeadCommand::Released
+            | HeadCommand::Fenced { .. } => {
+                self.on_life_cycle_command(id, peer, command, cx);
+            }
             HeadCommand::Send { disk, request_id, request } => {
                 self.checks.check_ciphertext(&request, cx);
                 self.checks.crossings.note_request(peer, disk, &request, cx);
@@ -109,16 +155,6 @@ impl SimCluster {
                     cx.head_event_soon(id, HeadEvent::Cache(event));
                 }
             }
-            HeadCommand::Decrypt { op_id, read, trace, .. } => {
-                let complete = HeadCommand::Complete { op_id, result: Ok(read.decrypt()), trace };
-                self.execute_head_command(id, peer, complete, cx);
-            }
-            HeadCommand::Complete { op_id, result, .. } if is_snapshot_read(op_id) => {
-                self.checks.on_snapshot_read(op_id, result, cx)
-            }
-            HeadCommand::Complete { op_id, result, .. } => {
-                self.clients.on_completed(op_id, result, &mut self.checks, cx)
-            }
             // As in the runtime, a connection that has moved to another path is no reason for a report.
             HeadCommand::ReportUnreachable { disk, reason: ReportReason::Disconnected }
                 if self.connections.is_on_a_path(Requester::Head(id), disk) => {}
@@ -126,10 +162,10 @@ impl SimCluster {
                 if reason == ReportReason::LostWrites {
                     cx.fail(format!("{disk} was wrongly reported to have lost writes"));
                 }
-                self.send_to_cluster(peer, ToCluster::Report { disk, reason, head: id }, cx);
+                self.send_to_cluster(peer, ToCluster::Report { disk, reason, head }, cx);
             }
             HeadCommand::RefreshView { pg, refresh_id } => {
-                self.send_to_cluster(peer, ToCluster::Refresh { head: id, pg, refresh_id }, cx);
+                self.send_to_cluster(peer, ToCluster::Refresh { head, pg, refresh_id }, cx);
             }
             HeadCommand::BadBlock { disk, block, .. } => {
                 // A flatten stores the blocks that an ancestor has lost as lost (rule S19).
@@ -140,12 +176,6 @@ impl SimCluster {
                         format!("{disk} returned corrupt block {block} without a disk fault");
                     cx.fail(reason);
                 }
-            }
-            HeadCommand::Active { .. }
-            | HeadCommand::Report { .. }
-            | HeadCommand::Released
-            | HeadCommand::Fenced { .. } => {
-                self.on_life_cycle_command(id, peer, command, cx);
             }
         }
     }
@@ -181,6 +211,8 @@ impl SimCluster {
 
     /// Removes a head. The outcome of its unanswered requests is unknown.
     pub fn drop_head(&mut self, id: u64, cx: &mut Context) -> Option<HeadProcess> {
+        cx.heads.get_mut(&id)?.head.abandon();
+        send_orders(id, cx);
         let process = cx.heads.remove(&id)?;
         self.connections.forget(Requester::Head(id));
         self.clients.abort_requests_of(id, &mut self.checks, cx);
@@ -205,14 +237,59 @@ fn zero_after_loss(id: u64, checks: &Checks, cx: &Context) -> Option<ClientOp> {
     losses.iter().any(|loss| loss.end.is_none()).then_some(op)
 }
 
+/// Calls a method of a head whose peer is running, and sends its orders. Returns `None` if the head is gone.
+pub(super) fn drive_head(
+    id: u64,
+    cx: &mut Context,
+    act: impl FnOnce(&mut DivisibleHead, u64, &mut Vec<HeadCommand>),
+) -> Option<Output> {
+    let peer = cx.heads.get(&id)?.peer;
+    let local_us = cx.local_us(peer);
+    let process = cx.heads.get_mut(&id).expect("checked above");
+    let paused_until_us = process.head.pause_until_us();
+    let mut commands = Vec::new();
+    act(&mut process.head, local_us, &mut commands);
+    // A tick that is already scheduled may be later than the end of a new pause.
+    let new_pause_us =
+        process.head.pause_until_us().filter(|at_us| Some(*at_us) != paused_until_us);
+    if local_us < process.close_deadline_us && is_released_with_failures(&commands) {
+        cx.fail(format!("head {id} failed requests before the deadline of its release"));
+    }
+    if let Some(at_us) = new_pause_us {
+        let wait_us = cx.peers[peer].clock.wait_us(cx.now_us, at_us).clamp(1, TICK_US_MAX);
+        cx.schedule(wait_us, Event::HeadInput { head: id, event: HeadEvent::Tick });
+    }
+    send_orders(id, cx);
+    Some(Output { id, head: id, peer, commands, has_ended: false })
+}
+
+/// Records that the scheduled tick of a head or of a lane has come.
+pub(super) fn clear_tick(id: u64, cx: &mut Context) {
+    if let Some(process) = cx.heads.get_mut(&id) {
+        process.tick_due = false;
+    } else if let Some(process) = cx.lanes.get_mut(&id) {
+        process.tick_due = false;
+    }
+}
+
+fn is_released_with_failures(commands: &[HeadCommand]) -> bool {
+    let is_failure = |command: &HeadCommand| {
+        matches!(command, HeadCommand::Complete { result: Err(ClientError::Closed), .. })
+    };
+    matches!(commands.last(), Some(HeadCommand::Released)) && commands.iter().any(is_failure)
+}
+
 fn schedule_head_tick(id: u64, cx: &mut Context) {
     let Some(process) = cx.heads.get_mut(&id) else { return };
     let Some(deadline) = process.head.next_deadline_us() else { return };
-    if std::mem::replace(&mut process.tick_due, true) {
-        return;
+    if !std::mem::replace(&mut process.tick_due, true) {
+        schedule_tick(id, process.peer, deadline, cx);
     }
+}
+
+/// Schedules the tick of a head or a lane for a time on its peer's clock.
+pub(super) fn schedule_tick(id: u64, peer: u64, deadline_us: u64, cx: &mut Context) {
     // The wait is capped because the clock may stop or jump meanwhile.
-    let clock = &cx.peers[process.peer].clock;
-    let wait = clock.wait_us(cx.now_us, deadline).clamp(1, TICK_US_MAX);
+    let wait = cx.peers[peer].clock.wait_us(cx.now_us, deadline_us).clamp(1, TICK_US_MAX);
     cx.schedule(wait, Event::HeadTick { head: id });
 }

@@ -7,6 +7,7 @@
 //! - `caches` has the read cache of each peer.
 //! - `clients` chooses requests and checks their replies.
 //! - `connections` and `shared_links` carry the messages to members and between forwarders and heads.
+//! - `lanes` divides heads, and carries the messages of their lanes.
 //! - `monitors` runs each peer's path table.
 //! - `ports` has the timers and the queues of each member, and `metadata` those of each service.
 //! - `crate::supervisor` executes the life cycle of the stores.
@@ -15,6 +16,7 @@ mod caches;
 mod clients;
 mod connections;
 mod heads;
+mod lanes;
 mod members;
 mod metadata;
 mod monitors;
@@ -127,6 +129,9 @@ impl SimCluster {
         for head in cx.heads_on(peer) {
             self.drop_head(head, cx);
         }
+        for lane in lanes::lanes_on(peer, cx) {
+            lanes::drop_lane(lane, &mut self.connections, cx);
+        }
         cx.endpoints_on(peer).into_iter().for_each(|id| self.drop_endpoint(id, cx));
         cx.plan.disks_of(peer).into_iter().for_each(|disk| self.crash_member(disk, cx));
         if cx.has_services() {
@@ -222,7 +227,16 @@ impl SimCluster {
                     self.head_event(head, event, cx);
                 }
             }
-            Event::HeadTick { head } => self.tick_head(head, cx),
+            Event::ChangeLanes
+            | Event::ToggleLanes { .. }
+            | Event::LaneOrder { .. }
+            | Event::LaneReport { .. } => {
+                lanes::handle(event, cx).into_iter().for_each(|one| self.execute_output(one, cx));
+            }
+            Event::HeadTick { head } => {
+                heads::clear_tick(head, cx);
+                self.head_event(head, HeadEvent::Tick, cx);
+            }
             Event::HeadInput { head, event } => self.head_event(head, event, cx),
             Event::MemberInput { disk, boot_id, event } => {
                 self.deliver_member_event(disk, boot_id, event, cx)

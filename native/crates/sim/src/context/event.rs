@@ -13,7 +13,7 @@ use shoal_types::{
 
 use super::{Cut, Via};
 
-/// The sender of a request to a member: a head, or another member that resyncs or repairs.
+/// The sender of a request to a member: a head or a lane, or another member that resyncs or repairs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Requester {
     Head(u64),
@@ -163,6 +163,20 @@ pub enum Event {
         serial: u64,
         task: CacheTask,
     },
+    /// A random head may be divided or joined.
+    ChangeLanes,
+    /// This head is divided or joined.
+    ToggleLanes {
+        head: u64,
+    },
+    /// The next order for this lane arrives.
+    LaneOrder {
+        lane: u64,
+    },
+    /// The next report of this lane arrives at its head.
+    LaneReport {
+        lane: u64,
+    },
 }
 
 /// A command of a cache device.
@@ -205,7 +219,10 @@ impl Event {
             | Self::ServeScheduled { disk, boot_id }
             | Self::StallCheck { disk, boot_id }
             | Self::MemberInput { disk, boot_id, .. } => (disk.0, *boot_id, 0),
-            Self::HeadTick { head } | Self::HeadInput { head, .. } => (*head, 0, 0),
+            Self::HeadTick { head } | Self::ToggleLanes { head } | Self::HeadInput { head, .. } => {
+                (*head, 0, 0)
+            }
+            Self::LaneOrder { lane } | Self::LaneReport { lane } => (*lane, 0, 0),
             Self::ToCluster { peer, .. } => (*peer, 0, 0),
             Self::ToPeer { peer, boot_id, .. }
             | Self::Bounce { peer, boot_id }
@@ -219,9 +236,12 @@ impl Event {
             Self::SwapBack { a, b } => (a.0, b.0, 0),
             Self::Heal { from: a, to: b } | Self::CutOff { peer: a, for_us: b } => (*a, *b, 0),
             Self::Service { peer, boot_id, event } => (*peer, *boot_id, event.number()),
-            Self::Reconcile | Self::CloneTick | Self::Fault | Self::PathFault | Self::Create => {
-                (0, 0, 0)
-            }
+            Self::Reconcile
+            | Self::ChangeLanes
+            | Self::CloneTick
+            | Self::Fault
+            | Self::PathFault
+            | Self::Create => (0, 0, 0),
         };
         (discriminant(self), a, b, c)
     }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use shoal_engine::head::{Head, HeadEvent};
+use shoal_engine::head::{DivisibleHead, HeadEvent, Lane, LaneOrder, LaneReport};
 use shoal_engine::shared::{SharedCommand, SharedVolume};
 use shoal_meta::local::HeadKey;
 use shoal_types::{HeadEpoch, VolumeId};
@@ -14,7 +14,11 @@ pub struct HeadProcess {
     pub peer: u64,
     pub volume: VolumeId,
     pub head_epoch: HeadEpoch,
-    pub head: Head,
+    pub head: DivisibleHead,
+    /// The IDs of the lanes of its latest division.
+    pub lanes: Vec<u64>,
+    /// The time on its peer's clock until which a release waits for requests; 0 unless it is closing.
+    pub close_deadline_us: u64,
     pub active: bool,
     /// Number of used blocks in the volume, as far as this head knows.
     pub used: u64,
@@ -25,6 +29,40 @@ pub struct HeadProcess {
     pub tick_due: bool,
     /// Whether the head's peer has closed or revoked it, so that its requests may fail.
     pub is_dismissed: bool,
+}
+
+/// One lane of a divided head, and the messages between the two.
+pub struct LaneProcess {
+    pub peer: u64,
+    /// The ID of its head, which may be gone.
+    pub head: u64,
+    /// The lane, once its first order has arrived.
+    pub lane: Option<Box<Lane>>,
+    pub orders: VecDeque<LaneOrder>,
+    pub reports: VecDeque<LaneReport>,
+    /// When the last order and the last report arrive.
+    pub order_at_us: u64,
+    pub report_at_us: u64,
+    /// Until this time, all of its messages are late.
+    pub slow_until_us: u64,
+    pub tick_due: bool,
+}
+
+impl LaneProcess {
+    pub fn new(peer: u64, head: u64) -> Self {
+        let (orders, reports) = Default::default();
+        Self {
+            peer,
+            head,
+            lane: None,
+            orders,
+            reports,
+            order_at_us: 0,
+            report_at_us: 0,
+            slow_until_us: 0,
+            tick_due: false,
+        }
+    }
 }
 
 /// One attachment of a shared volume, in the current process of its peer.

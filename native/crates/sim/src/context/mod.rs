@@ -36,7 +36,7 @@ pub use disks::{DiskState, uuid_of};
 pub use event::{
     CacheTask, Event, PathEvent, Requester, ServiceEvent, SharedTask, ToCluster, ToPeer,
 };
-pub use heads::{Endpoint, HeadProcess};
+pub use heads::{Endpoint, HeadProcess, LaneProcess};
 pub use network::ForcedTakeover;
 pub use nodes::{CLUSTER, Handshake, Node, Service, WALL_START_MS};
 pub use paths::{Cut, Via, report_silence, silence_us, watch_route};
@@ -60,6 +60,8 @@ pub struct Context {
     pub heads: BTreeMap<u64, HeadProcess>,
     /// The IDs are drawn from those of the heads, so that a client can address either.
     pub endpoints: BTreeMap<u64, Endpoint>,
+    /// These IDs are drawn from those of the heads too, so that a reply can address either.
+    pub lanes: BTreeMap<u64, LaneProcess>,
     pub committed: CommittedState,
     /// The number of peers that were admitted. Only those start.
     pub admitted_peers: u64,
@@ -108,6 +110,7 @@ impl Context {
             net: Network::new(&plan),
             heads: BTreeMap::new(),
             endpoints: BTreeMap::new(),
+            lanes: BTreeMap::new(),
             committed: CommittedState::new(&plan),
             admitted_peers: if services { plan.founders() } else { plan.peers },
             kept_off: None,

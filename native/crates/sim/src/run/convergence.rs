@@ -149,7 +149,7 @@ pub fn is_quiescent(snapshots: &Snapshots, control: &ControlPlane, cx: &Context)
     let is_sweeping = cx.plan.snapshots.is_some()
         && cx.may_lack_space
         && cx.heads.values().any(|head| head.head.status().sub_requests_in_flight > 0);
-    is_served && is_tidy && !is_sweeping && (cx.may_lack_space || is_settled)
+    is_served && is_tidy && cx.lanes.is_empty() && !is_sweeping && (cx.may_lack_space || is_settled)
 }
 
 fn has_exclusions(cx: &Context) -> bool {

@@ -113,6 +113,9 @@ impl Simulation {
         let double_fault = if features.double_faults { DoubleFault::of(&cx.plan) } else { None };
         let has_sequel = checks_liveness || double_fault.is_some();
         self.start(cx);
+        if features.lanes {
+            cx.schedule(0, Event::ChangeLanes);
+        }
         self.run_faults(features.calm, cx);
         if cx.is_running() {
             self.heal(cx);

@@ -20,7 +20,7 @@ struct Generation {
 
 /// Makes a flush wait for the writes that arrived before it, and for nothing else.
 #[derive(Clone, Debug, Default)]
-pub(super) struct FlushOrder {
+pub(in crate::head) struct FlushOrder {
     generations: VecDeque<Generation>,
     /// The number of the oldest generation in the queue.
     first: u64,
@@ -28,7 +28,7 @@ pub(super) struct FlushOrder {
 
 impl FlushOrder {
     /// Registers a write, and returns the generation to pass to `write_done`.
-    pub(super) fn write_arrived(&mut self) -> u64 {
+    pub(in crate::head) fn write_arrived(&mut self) -> u64 {
         if self.generations.is_empty() {
             self.generations.push_back(Generation::default());
         }
@@ -38,7 +38,7 @@ impl FlushOrder {
     }
 
     /// Registers the end of a write, and appends the flushes that this completes to `done`.
-    pub(super) fn write_done(&mut self, generation: u64, done: &mut Vec<Key>) {
+    pub(in crate::head) fn write_done(&mut self, generation: u64, done: &mut Vec<Key>) {
         self.generations[(generation - self.first) as usize].open -= 1;
         while self.generations.front().is_some_and(|g| g.open == 0) {
             let ended = self.generations.pop_front().expect("checked above");
@@ -48,7 +48,7 @@ impl FlushOrder {
     }
 
     /// Registers a flush. Returns `true` if it has nothing to wait for.
-    pub(super) fn flush_arrived(&mut self, op: Key) -> bool {
+    pub(in crate::head) fn flush_arrived(&mut self, op: Key) -> bool {
         invariant!(
             self.generations.front().is_none_or(|oldest| oldest.open > 0),
             "a flush waits only while a write is in flight"
@@ -59,7 +59,7 @@ impl FlushOrder {
         false
     }
 
-    pub(super) fn clear(&mut self) {
+    pub(in crate::head) fn clear(&mut self) {
         *self = Self { generations: VecDeque::new(), first: self.first };
     }
 }

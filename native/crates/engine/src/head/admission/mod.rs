@@ -12,7 +12,7 @@ mod zeros;
 use std::ops::Range;
 
 use bytes::Bytes;
-use shoal_types::{BLOCK_BYTES, Body, Presence, buffer};
+use shoal_types::{BLOCK_BYTES, Body, Presence, buffer, invariant};
 
 use super::api::{ClientError, ClientOp, HeadCommand};
 use super::context::{Context, Env, Scope};
@@ -21,9 +21,10 @@ use super::read;
 use super::sub_request::{Owner, Patch, Siblings, SubRequest, SubRequests, Work};
 use crate::common::{Key, Slab};
 use crate::cover::cover;
-use flush_order::FlushOrder;
 use op::{Op, OpClass};
 use zeros::Run;
+
+pub(super) use flush_order::FlushOrder;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
@@ -131,7 +132,7 @@ impl Admission {
     /// Splits a request into sub-requests, and requests their locks.
     ///
     /// If `is_listed` is set, the allocated extents are known and the unallocated ones are skipped
-    /// (rule 33).
+    /// (rule 33). So are those of other lanes.
     fn split(
         &mut self,
         key: Key,
@@ -150,7 +151,7 @@ impl Admission {
         let mut part = 0;
         let mut holes = Vec::new();
         while at < end {
-            let hole_end = if is_listed { lost::hole_end(scope, at, end, cx) } else { at };
+            let hole_end = skipped_end(effect, is_listed, at..end, cx);
             if hole_end > at {
                 let len = (hole_end - at) as usize;
                 holes.push((part, segments::status(Presence::Absent, scope, len)));
@@ -241,6 +242,16 @@ impl Admission {
     }
 }
 
+/// Returns the end of the leading part of `bytes` that needs no sub-request. A lane receives the whole range
+/// of a discard or a block status, and treats the extents of other lanes as unwritten.
+fn skipped_end(effect: &Effect, is_listed: bool, bytes: Range<u64>, cx: &Context) -> u64 {
+    match effect {
+        Effect::Read | Effect::Data(_) => bytes.start,
+        _ if is_listed => lost::next_to_visit(effect.scope(), bytes.start, bytes.end, cx),
+        Effect::Zero | Effect::Allocation(_) => cx.pgs.foreign_end(bytes.start, bytes.end),
+    }
+}
+
 /// Creates the first sub-request for `bytes`, the rest of a request that starts at byte `offset`.
 /// Returns the byte at which the sub-request ends.
 fn add_sub_request(
@@ -272,6 +283,7 @@ fn add_sub_request(
         cx.extents.record_write(blocks.start, !matches!(work, Work::Write(_)));
     }
     let pg = cx.pgs.of_block(cx.layers.first_level(), blocks.start);
+    invariant!(!cx.pgs.is_foreign(pg), "a lane serves only its own PGs");
     // A write chooses its final layer only when it starts (`Head::start`).
     let mut sub = SubRequest::new(owner, pg, cx.layers.written(), blocks, work);
     sub.scope = effect.scope();

@@ -32,9 +32,42 @@ pub(crate) struct CacheUse {
     /// The regions in which the volume's own layers may have entries. A discard of the whole volume
     /// thus costs no more than the reads before it.
     regions: FastSet<u64>,
+    pub(crate) scans: Scans,
+    last_lookup_id: u64,
+    /// Whether heads on other threads have served the volume under this epoch. Those may have learnt of a
+    /// new cache device earlier or later than this one (`docs/internals/lanes.md`, rule L9).
+    has_been_divided: bool,
+    /// Whether the cache device has changed since the last division.
+    has_new_device: bool,
+}
+
+/// Detects sequential scans among a client's reads (rule C8).
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Scans {
     /// The latest runs of adjacent reads, newest first.
     runs: VecDeque<Range<u64>>,
-    last_lookup_id: u64,
+}
+
+impl Scans {
+    /// Notes a client's read. Returns whether it continues a scan.
+    pub(crate) fn note(&mut self, blocks: Range<u64>) -> bool {
+        // Unaligned reads share a block.
+        let continues = |run: &Range<u64>| (blocks.start..=blocks.start + 1).contains(&run.end);
+        let continued = self.runs.iter().position(continues).and_then(|at| self.runs.remove(at));
+        let start = continued.map_or(blocks.start, |run| run.start);
+        self.push(start..blocks.end);
+        blocks.start.saturating_sub(start) >= SCAN_BLOCKS
+    }
+
+    /// Makes a read at `block` continue a scan. A lane does not see the reads of the others.
+    pub(crate) fn assume_before(&mut self, block: u64) {
+        self.push(block.saturating_sub(SCAN_BLOCKS)..block);
+    }
+
+    fn push(&mut self, run: Range<u64>) {
+        self.runs.truncate(RUNS_MAX - 1);
+        self.runs.push_front(run);
+    }
 }
 
 impl CacheUse {
@@ -51,15 +84,9 @@ impl CacheUse {
         self.last_lookup_id
     }
 
-    /// Notes a client's read. Returns whether it continues a sequential scan (rule C8).
-    pub(crate) fn note_read(&mut self, blocks: Range<u64>) -> bool {
-        // Unaligned reads share a block.
-        let continues = |run: &Range<u64>| (blocks.start..=blocks.start + 1).contains(&run.end);
-        let continued = self.runs.iter().position(continues).and_then(|at| self.runs.remove(at));
-        let start = continued.map_or(blocks.start, |run| run.start);
-        self.runs.truncate(RUNS_MAX - 1);
-        self.runs.push_front(start..blocks.end);
-        blocks.start - start >= SCAN_BLOCKS
+    pub(crate) fn begin_division(&mut self) {
+        self.has_been_divided = true;
+        self.has_new_device = false;
     }
 
     /// Notes that blocks of the volume's own layers are offered to the cache.
@@ -99,6 +126,18 @@ impl Context {
     pub(crate) fn set_cache_available(&mut self, is_available: bool) {
         self.cache.is_available = is_available;
         self.switch_cache();
+        if self.cache.has_been_divided {
+            self.cache.has_new_device = true;
+            self.forget_cached(0);
+        }
+    }
+
+    /// Takes over the cache entries of a lane that is being joined.
+    pub(crate) fn absorb_cache(&mut self, lane: &CacheUse) {
+        if lane.has_new_device {
+            self.forget_cached(0);
+        }
+        self.cache.regions.extend(&lane.regions);
     }
 
     /// Drops the cache entries that a change of the volume's chain has made stale. Lost PGs and a
@@ -158,12 +197,12 @@ mod tests {
 
     #[test]
     fn a_scan_is_recognized_among_random_reads() {
-        let mut cache = CacheUse::default();
+        let mut scans = Scans::default();
         for step in 0..64 {
-            assert_eq!(cache.note_read(step * 32..step * 32 + 32), step >= 32, "step {step}");
+            assert_eq!(scans.note(step * 32..step * 32 + 32), step >= 32, "step {step}");
             let random = 1_000_000 + step * 7_919;
-            assert!(!cache.note_read(random..random + 1));
+            assert!(!scans.note(random..random + 1));
         }
-        assert!(!cache.note_read(1_500..1_501), "a block of the scan is read again");
+        assert!(!scans.note(1_500..1_501), "a block of the scan is read again");
     }
 }

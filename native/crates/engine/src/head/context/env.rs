@@ -6,6 +6,8 @@ use crate::head::api::{ClientError, HeadCommand, HeadTiming, OpTrace};
 #[derive(Clone, Debug)]
 pub(crate) struct Env {
     pub(crate) now_us: u64,
+    /// How long the head's own thread has recently delayed a request and its reply.
+    pub(crate) own_delay_us: u64,
     pub(crate) timing: HeadTiming,
     pub(crate) commands: Vec<HeadCommand>,
 }

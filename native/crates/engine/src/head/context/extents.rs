@@ -114,6 +114,21 @@ impl Extents {
         self.maps.values_mut().for_each(|map| _ = map.listings.remove(&pg_ref));
     }
 
+    /// Forgets the lists of the PGs that `is_kept` rejects.
+    pub(crate) fn retain_listings(&mut self, is_kept: impl Fn(PgRef) -> bool) {
+        self.maps.values_mut().for_each(|map| map.listings.retain(|pg_ref, _| is_kept(*pg_ref)));
+    }
+
+    /// Adds the extents that an idle lane knows, and its lists of the PGs that `is_taken` accepts.
+    pub(crate) fn absorb(&mut self, lane: &Self, is_taken: impl Fn(PgRef) -> bool) {
+        for (scope, theirs) in &lane.maps {
+            let ours = self.maps.entry(*scope).or_default();
+            ours.bits.resize(theirs.bits.len(), 0);
+            ours.bits.iter_mut().zip(&theirs.bits).for_each(|(our, their)| *our |= their);
+            ours.listings.extend(theirs.listings.iter().filter(|(pg_ref, _)| is_taken(**pg_ref)));
+        }
+    }
+
     /// Records that the sub-request `sub` has ended without fetching a PG's list of allocated
     /// extents, so that another one can fetch it.
     pub(crate) fn abandon_listing(&mut self, scope: Scope, pg_ref: PgRef, sub: Key) {

@@ -40,6 +40,9 @@ pub(crate) struct Links {
     /// The disks of the head's own peer.
     local_disks: Vec<DiskId>,
     avoided: Arc<AvoidedDisks>,
+    /// The number of heads that write to the volume. Each sees only its own writes in flight, and assumes
+    /// that the others have as many.
+    lanes: u32,
 }
 
 /// The head's state for one disk.
@@ -113,7 +116,23 @@ pub(crate) struct Timeouts {
 
 impl Links {
     pub(crate) fn new(local_disks: Vec<DiskId>) -> Self {
-        Self { links: BTreeMap::new(), sent: Slab::default(), local_disks, avoided: Arc::default() }
+        let (links, sent, avoided) = Default::default();
+        Self { links, sent, local_disks, avoided, lanes: 1 }
+    }
+
+    /// Returns the links for one of `lanes` lanes. It has its own connections, and keeps only what is known
+    /// of the disks' space.
+    pub(crate) fn for_lane(&self, lanes: u8) -> Self {
+        let space_of = |(disk, link): (&DiskId, &Link)| {
+            let Link { free_blocks, refused_at_us, .. } = *link;
+            (*disk, Link { free_blocks, refused_at_us, ..Link::default() })
+        };
+        Self {
+            links: self.links.iter().map(space_of).collect(),
+            avoided: self.avoided.clone(),
+            lanes: lanes.into(),
+            ..Self::new(self.local_disks.clone())
+        }
     }
 
     fn link(&mut self, disk: DiskId) -> &mut Link {
@@ -180,6 +199,10 @@ impl Links {
         self.sent.len() > 0
     }
 
+    pub(crate) fn is_opening_layers(&self) -> bool {
+        self.sent.iter().any(|(_, sent)| matches!(sent.purpose, Purpose::OpenLayer { .. }))
+    }
+
     /// Lists the outstanding requests to a disk.
     pub(crate) fn sent_to(&self, disk: DiskId) -> Vec<(Key, Purpose)> {
         self.sent.iter().filter(|(_, s)| s.disk == disk).map(|(k, s)| (k, s.purpose)).collect()
@@ -230,9 +253,10 @@ impl Links {
         self.links.get(&disk).is_some_and(|link| now_us < link.slow_until_us)
     }
 
-    /// Records the reply to a read of `blocks`.
+    /// Records the reply to a read of `blocks`. The disk is not blamed for the delay of the head's thread.
     pub(crate) fn record_read(&mut self, sent: &Sent, blocks: u32, env: &Env) {
-        let sample_us = (env.now_us - sent.sent_us) / u64::from(blocks / LATENCY_BLOCKS).max(1);
+        let waited_us = (env.now_us - sent.sent_us).saturating_sub(env.own_delay_us);
+        let sample_us = waited_us / u64::from(blocks / LATENCY_BLOCKS).max(1);
         let link = self.link(sent.disk);
         let now_us = env.now_us;
         let is_slow = sample_us >= env.timing.loaded_us;
@@ -283,7 +307,7 @@ impl Links {
     /// Returns the disk's last reported space less the writes in flight, if it has reported any.
     pub(crate) fn free_space(&self, disk: DiskId) -> Option<FreeSpace> {
         let link = self.links.get(&disk)?;
-        let blocks = link.free_blocks?.saturating_sub(link.reserved_blocks);
+        let blocks = link.free_blocks?.saturating_sub(link.reserved_blocks * self.lanes);
         Some(FreeSpace { blocks, refused_at_us: link.refused_at_us })
     }
 

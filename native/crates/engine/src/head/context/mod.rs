@@ -12,6 +12,7 @@ mod links;
 mod open_layers;
 mod pg;
 mod sequence;
+mod share;
 
 use std::collections::VecDeque;
 
@@ -33,6 +34,7 @@ pub(crate) use extents::Listing;
 pub(crate) use layers::{Layers, Scope};
 pub(crate) use links::{Purpose, Sent};
 pub(crate) use pg::{Pg, PgRef, PgTable};
+pub(crate) use share::Share;
 
 /// The head's right to serve its volume (rules 11, 28).
 #[derive(Clone, Debug)]
@@ -123,7 +125,7 @@ impl Context {
             config;
         let placement = Placement { volume, lineage, policy, pg_count, blocks_per_extent, layout };
         let mut cx = Self {
-            env: Env { now_us: 0, timing: config.timing, commands: Vec::new() },
+            env: Env { now_us: 0, own_delay_us: 0, timing: config.timing, commands: Vec::new() },
             grant: Grant {
                 volume,
                 head_epoch: HeadEpoch::ZERO,
@@ -296,7 +298,9 @@ impl Context {
     }
 
     pub(crate) fn refresh_view(&mut self, pg_ref: PgRef) {
-        self.pgs.refresh_view(pg_ref, self.layers.last_level(), &mut self.env);
+        if !self.pgs.is_foreign(pg_ref) {
+            self.pgs.refresh_view(pg_ref, self.layers.last_level(), &mut self.env);
+        }
     }
 
     /// Repeats the request for a view that is missing or known to be outdated.

@@ -51,6 +51,17 @@ impl OpenLayers {
             self.states.values().any(|state| matches!(state, LayerState::NoSpace { .. }));
     }
 
+    /// Adds what an idle lane knows. A layer that it has opened exists, whatever a disk answered before.
+    pub(crate) fn absorb(&mut self, lane: &Self) {
+        for (key, state) in &lane.states {
+            let known = self.states.entry(*key).or_insert(*state);
+            if *state == LayerState::Open {
+                *known = LayerState::Open;
+            }
+        }
+        self.has_refusals |= lane.has_refusals;
+    }
+
     /// Returns whether any disk has refused to open a layer.
     pub(crate) fn has_refusals(&self) -> bool {
         self.has_refusals

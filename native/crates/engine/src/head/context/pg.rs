@@ -4,10 +4,11 @@
 //! which its watermark is computed. The [`PgTable`] maps blocks to PGs.
 
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
-use shoal_types::{DiskId, Layout, PgEpoch, PgId, PgView, Role, placement_hash};
+use shoal_types::{BLOCK_BYTES, DiskId, Layout, PgEpoch, PgId, PgView, Role, placement_hash};
 
 use super::env::Env;
 use super::sequence::{SeqWindow, SettleState, Uncommitted};
+use super::share::Share;
 use crate::common::{FastMap, Key};
 use crate::head::api::HeadCommand;
 use crate::head::chain::{Ancestor, Placement};
@@ -228,6 +229,9 @@ pub(crate) struct PgTable {
     min_in_sync: usize,
     pgs: Vec<Pg>,
     by_index: FastMap<(u8, u32), PgRef>,
+    /// The PGs that this head serves, if the volume is divided. The others of level 0 are *foreign*: they
+    /// keep their entries, but have no view and are never active.
+    share: Option<Share>,
 }
 
 impl PgTable {
@@ -239,6 +243,7 @@ impl PgTable {
             min_in_sync: min_in_sync as usize,
             pgs: Vec::new(),
             by_index: FastMap::default(),
+            share: None,
         }
     }
 
@@ -285,9 +290,10 @@ impl PgTable {
         }
     }
 
-    /// Returns the entry of a PG at `level`, if that level uses the PG.
+    /// Returns the entry of a PG at `level`, if that level uses the PG and it is not foreign.
     pub(crate) fn lookup(&self, level: u8, id: PgId) -> Option<PgRef> {
-        self.by_index.get(&(level, id.index)).copied().filter(|pg_ref| self[*pg_ref].id == id)
+        let pg_ref = *self.by_index.get(&(level, id.index))?;
+        (self[pg_ref].id == id && !self.is_foreign(pg_ref)).then_some(pg_ref)
     }
 
     /// Returns the PG that stores `block` at `level`.
@@ -314,9 +320,68 @@ impl PgTable {
         extents.chain([MESSAGE_BLOCKS_MAX]).map(u64::from)
     }
 
-    /// Iterates over the PGs of the volume itself.
+    /// Iterates over the PGs of the volume itself, except for the foreign ones.
     pub(crate) fn own(&self) -> impl Iterator<Item = &Pg> {
-        self.pgs.iter().filter(|pg| pg.level == 0)
+        let is_served = |pg: &Pg| self.share.is_none_or(|share| share.has(pg.id.index));
+        self.pgs.iter().filter(move |pg| pg.level == 0 && is_served(pg))
+    }
+
+    /// Returns the number of PGs of the volume itself, including the foreign ones.
+    pub(crate) fn count_of_volume(&self) -> u32 {
+        self.pgs.iter().filter(|pg| pg.level == 0).count() as u32
+    }
+
+    pub(crate) fn share(&self) -> Option<Share> {
+        self.share
+    }
+
+    /// Returns whether another lane serves this PG. Every lane reads all PGs of the ancestors.
+    pub(crate) fn is_foreign(&self, pg_ref: PgRef) -> bool {
+        self.share.is_some_and(|share| self[pg_ref].level == 0 && !share.has(self[pg_ref].id.index))
+    }
+
+    /// Returns the first byte from `at` on that no other lane serves, or else `end`.
+    pub(crate) fn foreign_end(&self, mut at: u64, end: u64) -> u64 {
+        let Some(share) = self.share else { return at };
+        let Placement { volume, pg_count, blocks_per_extent, .. } = self.placements[0];
+        let extent_bytes = u64::from(blocks_per_extent) * BLOCK_BYTES as u64;
+        while at < end && !share.has(placement_hash::pg_index(volume, at / extent_bytes, pg_count))
+        {
+            at = (at + 1).next_multiple_of(extent_bytes).min(end);
+        }
+        at
+    }
+
+    /// Gives up the PGs outside of `share`. The head must be idle.
+    pub(crate) fn set_share(&mut self, share: Share) {
+        self.share = Some(share);
+        for pg in self.pgs.iter_mut().filter(|pg| pg.level == 0 && !share.has(pg.id.index)) {
+            *pg = Pg::new(pg.id, pg.level, pg.layout);
+        }
+    }
+
+    /// Takes the PGs of an idle lane back.
+    pub(crate) fn absorb(&mut self, lane: &Self) {
+        assert!(self.pgs.len() == lane.pgs.len(), "a lane has the table of its front");
+        for (pg_ref, pg) in (0..).zip(&lane.pgs) {
+            assert!(self[pg_ref].id == pg.id, "a lane has the table of its front");
+            if pg.level == 0 && !lane.is_foreign(pg_ref) {
+                // A cancelled sweep leaves its keys in the parked list, and they are those of the lane.
+                self[pg_ref] = Pg { parked: Vec::new(), ..pg.clone() };
+            }
+        }
+    }
+
+    /// Serves all PGs again, after those of every lane have been absorbed.
+    pub(crate) fn end_share(&mut self) {
+        self.share = None;
+        // The levels that share a PG have counted their refreshes apart. No late response may pass for
+        // that of a later request.
+        let last_id = self.pgs.iter().map(|pg| pg.refresh.last_id).max().unwrap_or(0);
+        for pg in &mut self.pgs {
+            pg.refresh.last_id = last_id;
+            pg.refresh.answered_id = last_id;
+        }
     }
 
     pub(crate) fn refs(&self) -> std::ops::Range<PgRef> {

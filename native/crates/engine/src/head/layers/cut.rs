@@ -87,6 +87,19 @@ impl Cutter {
         }
     }
 
+    /// Returns whether the head could switch to the new layer now. A lane waits for the others.
+    pub(in crate::head) fn is_due(&self, cx: &Context) -> bool {
+        self.cut.as_ref().is_some_and(|cut| cut.is_due(cx))
+    }
+
+    /// Switches a lane to the new layer. It does so even if it has begun to take a PG over again since
+    /// it was due, as a whole head may just after its switch.
+    pub(in crate::head) fn switch(&mut self, subs: &SubRequests, cx: &mut Context) {
+        if let Some(cut) = self.cut.as_mut().filter(|cut| cut.is_ordered()) {
+            cut.switch_to_top(subs, cx);
+        }
+    }
+
     pub(in crate::head) fn advance(&mut self, subs: &SubRequests, cx: &mut Context) {
         if let Some(cut) = &mut self.cut {
             cut.advance(subs, cx);
@@ -95,13 +108,20 @@ impl Cutter {
 }
 
 impl Cut {
+    fn is_ordered(&self) -> bool {
+        self.stage == CutStage::Waiting && self.order.phase != CutPhase::Wait
+    }
+
+    fn is_due(&self, cx: &Context) -> bool {
+        mutant!(CutBeforeTakeover => return self.is_ordered() && cx.grant.is_granted());
+        // Until the takeover is complete, a deposed head may still write to some PG (rule S6).
+        self.is_ordered() && cx.has_taken_over()
+    }
+
     fn advance(&mut self, subs: &SubRequests, cx: &mut Context) {
         let CutOrder { group, phase, .. } = self.order;
         let now_us = cx.env.now_us;
-        // Until the takeover is complete, a deposed head may still write to some PG (rule S6).
-        let is_ready = cx.has_taken_over();
-        mutant!(CutBeforeTakeover => let is_ready = cx.grant.is_granted());
-        if self.stage == CutStage::Waiting && phase != CutPhase::Wait && is_ready {
+        if cx.pgs.share().is_none() && self.is_due(cx) {
             self.switch_to_top(subs, cx);
         }
         if let CutStage::Draining(writes) = &mut self.stage {

@@ -11,7 +11,7 @@ mod suspects;
 mod sweep;
 
 pub(super) use cut::Cutter;
-pub(super) use drain::Drain;
+pub(super) use drain::{Drain, Gated};
 pub(super) use sweep::Sweeper;
 
 /// The interval at which a report is repeated until the chain shows its effect.

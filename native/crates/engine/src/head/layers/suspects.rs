@@ -21,6 +21,14 @@ struct Suspect {
 }
 
 impl Suspects {
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&u64) -> bool) {
+        self.0.retain(|unit, _| is_kept(unit));
+    }
+
+    pub(super) fn extend(&mut self, other: Self) {
+        self.0.extend(other.0);
+    }
+
     /// Records which of the blocks that a sweep has read from one unit are unreadable. Returns
     /// whether the sweep may copy the unit, which is so once every such block has been unreadable
     /// for the whole timeout.

@@ -17,7 +17,7 @@ use crate::common::Key;
 use crate::cover::cover;
 use crate::head::api::ClientError;
 use crate::head::chain::{ChainReport, Stall, SweepTask};
-use crate::head::context::{Context, Env, Layers, Scope};
+use crate::head::context::{Context, Env, Layers, PgTable, Scope};
 use crate::head::lost;
 use crate::head::read;
 use crate::head::sub_request::{Next, Owner, Stage, SubRequest, SubRequests, SweepPart, Work};
@@ -37,6 +37,8 @@ pub(in crate::head) struct Sweeper {
     sweep: Option<Sweep>,
     /// A flatten that waits for merges, and then continues where it stopped.
     suspended: Option<Sweep>,
+    /// Whether no step may start, because the head is about to be divided or joined.
+    is_paused: bool,
 }
 
 /// The progress of one background copy between layers, such as a merge or a flatten (see
@@ -83,6 +85,38 @@ struct Step {
 impl Sweeper {
     pub(in crate::head) fn is_running(&self) -> bool {
         self.sweep.is_some()
+    }
+
+    /// Returns whether the sweep is complete, and only waits for the cluster to commit that.
+    pub(in crate::head) fn is_done(&self) -> bool {
+        self.sweep.as_ref().is_some_and(|sweep| sweep.is_done)
+    }
+
+    pub(in crate::head) fn set_paused(&mut self, is_paused: bool) {
+        self.is_paused = is_paused;
+    }
+
+    /// Makes the copy in a new lane forget the units of the other lanes.
+    pub(in crate::head) fn keep_own_units(&mut self, pgs: &PgTable) {
+        let is_own = |unit: &u64| !pgs.is_foreign(pgs.of_block(0, *unit));
+        for sweep in self.sweep.iter_mut().chain(&mut self.suspended) {
+            sweep.failed.retain(is_own);
+            sweep.retries.retain(is_own);
+            sweep.suspects.retain(is_own);
+            sweep.refused_unit = sweep.refused_unit.filter(is_own);
+            sweep.reported = None;
+        }
+    }
+
+    /// Combines the sweepers of two idle lanes. A sweep that only one of them has begins again.
+    pub(in crate::head) fn join(self, other: Self) -> Self {
+        let join = |one: Option<Sweep>, other: Option<Sweep>| {
+            one.zip(other)
+                .filter(|(one, other)| one.task == other.task)
+                .map(|(one, other)| one.join(other))
+        };
+        let sweep = join(self.sweep, other.sweep);
+        Self { sweep, suspended: join(self.suspended, other.suspended), is_paused: false }
     }
 
     /// Returns the layer for a client's write to `block` that starts now (rule S4). That is the lower
@@ -160,7 +194,8 @@ impl Sweeper {
             && sweep.open_lists == 0
             && (sweep.is_ordered(order) || sweep.is_done)
         {
-            sweep.advance(if is_idle { IDLE_STEPS_MAX } else { 1 }, subs, cx);
+            let window = if is_idle { IDLE_STEPS_MAX } else { 1 };
+            sweep.advance(if self.is_paused { 0 } else { window }, subs, cx);
         }
     }
 
@@ -269,6 +304,23 @@ impl Sweep {
         sweep
     }
 
+    /// Continues from the position of the slower lane, and visits some units of the other one again.
+    fn join(mut self, other: Self) -> Self {
+        let cursor = self.cursor.min(other.cursor);
+        mutant!(SweepJoinedAtFastestLane => let cursor = self.cursor.max(other.cursor));
+        self.failed.extend(other.failed);
+        self.suspects.extend(other.suspects);
+        Self {
+            cursor,
+            retries: Vec::new(),
+            retry_at_us: self.retry_at_us.max(other.retry_at_us),
+            stall: self.stall.or(other.stall),
+            refused_unit: self.refused_unit.or(other.refused_unit),
+            reported: None,
+            ..self
+        }
+    }
+
     fn start_lists(&mut self, subs: &mut SubRequests, cx: &mut Context) {
         let owner = |_| Owner::Sweep(SweepPart::List);
         self.open_lists +=
@@ -348,11 +400,14 @@ impl Sweep {
             let Some(unit) = self.next_unit(cx) else { break };
             self.begin_step(unit, subs, cx);
         }
-        if self.cursor >= cx.end_block() && self.steps.is_empty() && self.failed.is_empty() {
+        let has_passed =
+            self.cursor >= cx.end_block() && self.steps.is_empty() && self.failed.is_empty();
+        // A lane reports that to its coordinator, but only the whole head ends the sweep (rule L6).
+        if has_passed && cx.pgs.share().is_none() {
             self.is_done = true;
             self.skip_merged_layer(&mut cx.layers);
         }
-        self.report(cx);
+        self.report(has_passed || self.is_done, cx);
     }
 
     /// Returns the first block of the next range that the sweep must copy. After the last range
@@ -363,7 +418,7 @@ impl Sweep {
         }
         let at = self.cursor * BLOCK;
         let end = cx.end_block() * BLOCK;
-        let block = lost::hole_end(self.listed_scope(), at, end.max(at), cx) / BLOCK;
+        let block = lost::next_to_visit(self.listed_scope(), at, end.max(at), cx) / BLOCK;
         if block < cx.end_block() {
             self.cursor = cx.pgs.unit_end(block);
             // The cursor is within a unit if it stopped at the end of a volume that has grown since.
@@ -561,20 +616,20 @@ impl Sweep {
         self.retry_at_us = env.now_us + 2 * env.timing.report_after_us;
     }
 
-    fn report(&mut self, cx: &mut Context) {
+    fn report(&mut self, is_swept: bool, cx: &mut Context) {
         let now_us = cx.env.now_us;
         let done = ChainReport::Swept(self.task);
-        let has_just_finished = self.is_done && self.reported != Some(done);
+        let has_just_finished = is_swept && self.reported != Some(done);
         if now_us < self.report_at_us && !has_just_finished {
             return;
         }
-        let (report, interval_us) = if self.is_done {
+        let (report, interval_us) = if is_swept {
             (done, REPORT_INTERVAL_US)
         } else {
             (self.progress(cx), PROGRESS_INTERVAL_US)
         };
         self.report_at_us = now_us + interval_us;
-        if self.reported.replace(report) != Some(report) || self.is_done {
+        if self.reported.replace(report) != Some(report) || is_swept {
             cx.report_chain(report);
         }
     }

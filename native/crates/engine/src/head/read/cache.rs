@@ -34,7 +34,7 @@ impl Lookups {
             return FetchStep::Send;
         }
         if sub.above.is_none() {
-            sub.is_scan = cx.cache.note_read(sub.range());
+            sub.is_scan = cx.cache.scans.note(sub.range());
         }
         if sub.is_scan {
             return FetchStep::Send;

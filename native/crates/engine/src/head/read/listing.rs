@@ -38,7 +38,7 @@ pub(in crate::head) fn start_lists(
         let extent_bytes = extent_blocks * BLOCK_BYTES as u64;
         for extent in bytes.start / extent_bytes..bytes.end.div_ceil(extent_bytes) {
             let pg_ref = cx.pgs.of_block(level, extent * extent_blocks);
-            if pg_refs.insert(pg_ref) {
+            if !cx.pgs.is_foreign(pg_ref) && pg_refs.insert(pg_ref) {
                 let owner = owner(pg_refs.len() as u32 - 1);
                 let layer = cx.layers.written();
                 let mut sub = SubRequest::new(owner, pg_ref, layer, 0..0, Work::List(None));

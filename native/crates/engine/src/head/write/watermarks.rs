@@ -17,6 +17,8 @@ const SETTLE_PGS_MAX: usize = 1024;
 pub(in crate::head) struct Watermarks {
     /// The last sequence number that this head has assigned, in any PG.
     last_seq: Seq,
+    /// How many numbers the head skips between two of its own, because other lanes use them.
+    skipped: u64,
     /// The PGs whose watermark has not been sent yet.
     unsent: Vec<PgRef>,
 }
@@ -26,8 +28,8 @@ impl Watermarks {
     /// incomplete until the write completes.
     pub(in crate::head) fn assign_version(&mut self, sub: &mut SubRequest, cx: &mut Context) {
         assert!(cx.grant.is_granted(), "only a granted head writes");
-        assert!(self.last_seq < Seq::MAX, "the 48-bit sequence numbers are exhausted");
-        self.last_seq = Seq(self.last_seq.0 + 1);
+        self.last_seq = Seq(self.last_seq.0 + self.skipped + 1);
+        assert!(self.last_seq <= Seq::MAX, "the 48-bit sequence numbers are exhausted");
         if sub.has_version() {
             let write = sub.write_mut();
             write.earlier.push(write.version.seq);
@@ -36,6 +38,17 @@ impl Watermarks {
         sub.write_mut().version = self.last_version(&cx.grant);
         sub.write_mut().is_inherited = false;
         cx.pgs[sub.pg].seqs.assign(self.last_seq);
+    }
+
+    /// Makes one of `lanes` lanes continue with numbers that no other uses (rule L2).
+    pub(in crate::head) fn interleave(&mut self, lane: u8, lanes: u8) {
+        self.last_seq = Seq(self.last_seq.0 + u64::from(lane));
+        self.skipped = u64::from(lanes) - 1;
+    }
+
+    /// Continues above the numbers that a lane has assigned.
+    pub(in crate::head) fn raise_to(&mut self, lane: &Self) {
+        self.last_seq = self.last_seq.max(lane.last_seq);
     }
 
     fn last_version(&self, grant: &Grant) -> Version {
@@ -145,7 +158,7 @@ impl Watermarks {
         !self.unsent.is_empty()
     }
 
-    pub(super) fn clear(&mut self) {
+    pub(in crate::head) fn clear(&mut self) {
         self.unsent.clear();
     }
 }
