@@ -20,6 +20,7 @@ import {
   measurePacked,
   measureRemoteRead,
 } from './data-costs.ts'
+import { measureLanes, measureSharedThread } from './lanes.ts'
 import { median } from './median.ts'
 import { measureMemory, measureRestart } from './processes.ts'
 import { createFilled, measureIo, quarter, type Setup, type Sizes, volumeName } from './setup.ts'
@@ -60,6 +61,8 @@ export const workloads = {
   snapshots: measureSnapshots,
   'neighbour-4k': (setup: Setup) => measureNeighbour(setup, 4096, 128),
   'neighbour-1m': (setup: Setup) => measureNeighbour(setup, 2 ** 20, 32),
+  lanes: measureLanes,
+  'shared-thread': measureSharedThread,
   restore: measureRestore,
   rebuild: measureRebuild,
   create: measureCreation,
@@ -80,6 +83,7 @@ export async function runWorkloads(roots: string[], names: Workload[], sizes: Si
   })
   const needsData = (name: Workload) =>
     !['memory', 'restart', 'version', 'create', 'codes', 'misses'].includes(name) &&
+    !['lanes', 'shared-thread'].includes(name) &&
     !name.startsWith('new-')
   // The volumes of the earlier workloads still exist when a restore adds two more.
   const volumesPerDisk = names.includes('restore') && names.length > 1 ? 4 : 2.5
