@@ -220,6 +220,15 @@ export const configKeys = {
       'Number of threads that a heavily loaded I/O thread or disk starts, to encrypt and carry its traffic ' +
       'with other peers. 0 disables them. Default: 0 below 6 cores, 2 below 16 cores, otherwise 3.',
   },
+  'data.lanes': {
+    kind: 'count',
+    default: null,
+    min: 0,
+    max: 16,
+    doc:
+      'Most I/O threads among which one busy volume is divided. With 1, such a volume only leaves a ' +
+      'thread that it shares with a light one. 0 disables both. Default: half of the cores.',
+  },
   'data.confine': {
     kind: 'flag',
     default: true,

@@ -14,8 +14,11 @@ import type { PeerPaths } from '../../common/paths.ts'
 import { removeGrants } from '../../disk/grants.ts'
 import { native } from '../../native.ts'
 
-/** The only environment variables that are passed on, so that secrets such as tokens are not. */
-const envInherited = ['PATH', 'HOME', 'LANG', 'TZ', 'RUST_BACKTRACE']
+/**
+ * The only environment variables that are passed on, so that secrets such as tokens are not. The last
+ * one is for tests and benchmarks (docs/internals/lanes.md).
+ */
+const envInherited = ['PATH', 'HOME', 'LANG', 'TZ', 'RUST_BACKTRACE', 'SHOAL_FORCE_LANES']
 
 /**
  * Additional environment of the data process. It keeps freed memory mapped for 10 s, because a

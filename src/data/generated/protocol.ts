@@ -318,6 +318,8 @@ export type DataConfig = {
   io_threads: number
   /** The number of link threads that each I/O thread starts under load; 0 for none. */
   link_threads: number
+  /** The most I/O threads among which a busy volume is divided; 0 if none is. */
+  lanes: number
   /** How long an I/O or store thread may poll instead of sleeping, in microseconds; 0 for never. */
   poll_us: number
   /** The memory budget of all stores of this peer, in bytes. If unset, it depends on the disks. */

@@ -154,6 +154,7 @@ function scratchConfig(dir: string): DataConfig {
     seek: [],
     io_threads: 1,
     link_threads: 0,
+    lanes: 0,
     poll_us: 0,
     memory_budget_bytes: null,
     lease_ms: 2_000,

@@ -32,6 +32,9 @@ pub struct DataConfig {
     /// The number of link threads that each I/O thread starts under load; 0 for none.
     #[serde(default)]
     pub link_threads: u8,
+    /// The most I/O threads among which a busy volume is divided; 0 if none is.
+    #[serde(default)]
+    pub lanes: u8,
     /// How long an I/O or store thread may poll instead of sleeping, in microseconds; 0 for never.
     pub poll_us: u16,
     /// The memory budget of all stores of this peer, in bytes. If unset, it depends on the disks.

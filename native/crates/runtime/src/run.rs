@@ -32,7 +32,7 @@ use crate::supervisor::{
 };
 use crate::threads::io::fronts::FrontParts;
 use crate::threads::io::fronts::nbd::{self, ExportDirectory};
-use crate::threads::io::volumes::{SharedLinks, VolumeParts};
+use crate::threads::io::volumes::{Forced, LaneSettings, SharedLinks, VolumeParts};
 use crate::threads::io::{self as io_thread, IoMessage, IoParts, IoThread};
 use crate::threads::meta as meta_thread;
 use crate::warnings::Warnings;
@@ -212,6 +212,13 @@ fn start_io_threads(context: &mut Context) -> io::Result<()> {
         mailboxes.iter().map(|(sender, _)| sender.clone()).collect();
     let events = context.events.clone();
     let warnings = Warnings::new(move |warning| events.post(Event::Warning(warning)));
+    let lanes = LaneSettings {
+        thread: 0,
+        threads: senders.clone(),
+        clocks: Arc::default(),
+        lanes_max: context.config.lanes,
+        forced: Forced::from_environment().map_err(io::Error::other)?,
+    };
     let mut clocks = Vec::new();
     for (index, (sender, inbox)) in mailboxes.into_iter().enumerate() {
         let port: ReplyPort =
@@ -239,6 +246,7 @@ fn start_io_threads(context: &mut Context) -> io::Result<()> {
                 warnings: warnings.clone(),
             },
             shared_links: SharedLinks::new(index, senders.clone()),
+            lanes: LaneSettings { thread: index, ..lanes.clone() },
             notices: Arc::new(move |notice| events.post(Event::Head(notice))),
             slow: context.slow_log.clone(),
         };
@@ -256,6 +264,7 @@ fn start_io_threads(context: &mut Context) -> io::Result<()> {
     let listener = socket_file::listen(&context.config.nbd_socket, context.config.nbd_socket_mode)?;
     senders[0].send(IoMessage::Front(nbd::listen(listener)));
     context.io_threads = senders;
+    lanes.clocks.get_or_init(|| clocks.clone());
     context.io_placement = IoPlacement::new(clocks).into();
     Ok(())
 }

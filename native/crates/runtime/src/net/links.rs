@@ -260,6 +260,13 @@ impl Links {
         self.hasten(disk);
     }
 
+    /// Resets the backoff of every link, because writes may begin to wait for any of them.
+    pub fn reset_all_backoffs(&mut self, now_us: u64) {
+        for disk in self.links.keys().copied().collect::<Vec<_>>() {
+            self.reset_backoff(now_us, disk);
+        }
+    }
+
     /// Returns whether the store has recently replied to any request of this thread. If so, a late
     /// request may merely be queued behind others.
     pub fn is_responsive(&self, disk: DiskId, now_us: u64) -> bool {

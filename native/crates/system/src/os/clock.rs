@@ -30,6 +30,7 @@ pub fn wall_text() -> impl std::fmt::Display {
 }
 
 /// Measures the processor time of one thread.
+#[derive(Clone, Copy)]
 pub struct ThreadClock(libc::clockid_t);
 
 impl ThreadClock {

@@ -451,6 +451,7 @@ fn head_metrics(out: &mut Exposition, volume: &str, report: &PortReport, thread:
         ("shoal_volume_ops_in_flight", "Operations in flight.", ops_pending(&status)),
         ("shoal_volume_nbd_clients", "NBD and vhost-user connections.", report.clients),
         ("shoal_volume_io_thread", "The index of the volume's I/O thread.", thread as u32),
+        ("shoal_volume_lanes", "Lanes of the volume; 0 unless it is divided.", status.lanes.into()),
     ];
     for (name, help, value) in gauges {
         out.add(name, help, &labels, value);

@@ -8,7 +8,7 @@ use shoal_engine::head::HeadStatus;
 use shoal_types::VolumeId;
 
 use super::fronts::FrontMessage;
-use super::volumes::{NewPort, PortKey, SharedLinkMessage, VolumeMessage};
+use super::volumes::{LaneMessage, NewPort, PortKey, SharedLinkMessage, VolumeMessage};
 use crate::net::{LinkMessage, LinkThreadUpdate};
 
 /// A request or event for an I/O thread.
@@ -28,6 +28,8 @@ pub enum IoMessage {
     Decrypted { number: u64, reply: ClientReply },
     /// A request of one I/O thread that uses the link of another.
     SharedLink(SharedLinkMessage),
+    /// The messages of one I/O thread for the divided heads and the lanes of this one, in order.
+    Lanes(Vec<LaneMessage>),
     /// A message for one front end.
     Front(FrontMessage),
     /// A message to a front end that is part of a request. Unlike `Front`, it may overtake waiting

@@ -1,5 +1,5 @@
 //! The I/O thread, which serves the clients of some volumes. Each volume stays on one thread, so its
-//! I/O path has no lock, and no thread hop unless a heavy load makes link threads worthwhile.
+//! I/O path has no lock, and no thread hop unless a heavy load makes lanes or link threads worthwhile.
 //!
 //! This module is the event loop. It passes the requests of the [`fronts`] to the [`volumes`], and
 //! their results back. The supervisor controls the thread through [`IoMessage`].
@@ -7,6 +7,7 @@
 mod context;
 pub mod fronts;
 mod message;
+mod own_delay;
 #[cfg(test)]
 mod tests;
 pub mod volumes;
@@ -20,6 +21,7 @@ use shoal_types::earliest;
 use context::IoContext;
 use fronts::{FrontParts, Fronts, Submission, VolumeChange};
 pub use message::{IoMessage, PortReport};
+use own_delay::OwnDelay;
 use volumes::{NewPort, PortKey, VolumeParts, Volumes};
 
 use crate::os::clock;
@@ -52,6 +54,7 @@ pub struct IoThread {
     fronts: Fronts,
     intake: Intake<Queued>,
     volumes: Volumes,
+    own_delay: OwnDelay,
     is_stopping: bool,
 }
 
@@ -75,6 +78,7 @@ impl IoThread {
             fronts: Fronts::new(&parts.fronts),
             intake: Intake::default(),
             volumes: Volumes::new(parts.volumes),
+            own_delay: OwnDelay::default(),
             is_stopping: false,
         }
     }
@@ -90,6 +94,7 @@ impl IoThread {
             if self.is_finished() {
                 return;
             }
+            self.own_delay.end_iteration(self.context.now_us, clock::now_us);
             self.wait(deadline_us, &mut done);
             for Completion { tag, result } in done.drain(..) {
                 self.on_completion(tag, result);
@@ -124,7 +129,7 @@ impl IoThread {
     /// Runs until no work remains, and starts the resulting I/O. Returns the time of the next timer.
     fn settle(&mut self) -> Option<u64> {
         loop {
-            self.volumes.take_network_events(self.context.now_us);
+            self.volumes.take_network_events(self.context.now_us, self.own_delay.us());
             self.submit_requests();
             self.complete_requests();
             if self.is_settled() {
@@ -156,8 +161,9 @@ impl IoThread {
 
     /// Moves the requests of the front ends to the intake, which passes most of them on at once.
     fn take_requests(&mut self) {
-        let Self { fronts, intake, volumes, context, .. } = self;
+        let Self { fronts, intake, volumes, context, own_delay, .. } = self;
         for request in fronts.take_requests(context, volumes.ports()) {
+            own_delay.note_requests(1);
             let flow = request.port.0;
             let bytes = request.op.data_bytes();
             if let Some(ready) = intake.submit(flow, bytes, Queued::Client(request), context.now_us)
@@ -190,6 +196,7 @@ impl IoThread {
     /// Executes the volumes' commands, and passes each result to the front end of its request.
     fn complete_requests(&mut self) {
         while let Some(finished) = self.volumes.run(&mut self.context) {
+            self.own_delay.note_requests(1);
             self.volumes.complete(finished, &mut self.context, |op_id, result, context| {
                 self.fronts.on_result(op_id.into(), result, context, self.volumes.ports())
             });
@@ -212,6 +219,7 @@ impl IoThread {
                 | IoMessage::LinkThread(_)
                 | IoMessage::Decrypted { .. }
                 | IoMessage::SharedLink(_)
+                | IoMessage::Lanes(_)
                 | IoMessage::FrontData(_)
         ) {
             self.empty_intake();
@@ -228,6 +236,10 @@ impl IoThread {
             IoMessage::LinkThread(update) => self.volumes.on_link_thread_update(update),
             IoMessage::Decrypted { number, reply } => self.volumes.on_decrypted(number, reply),
             IoMessage::SharedLink(message) => self.volumes.on_shared_link_message(message),
+            IoMessage::Lanes(messages) => {
+                self.own_delay.note_requests(messages.len());
+                self.volumes.on_lane_messages(messages, self.context.now_us);
+            }
             IoMessage::Front(message) | IoMessage::FrontData(message) => {
                 self.fronts.on_message(message, &mut self.context, self.volumes.ports());
             }

@@ -364,7 +364,7 @@ impl Rig {
         let replies = vec![self.held.as_mut().expect("the store holds writes").remove(0)];
         self.send(IoMessage::Link(LinkMessage::Replies { disk: DISK, replies }));
         let thread = &mut self.threads[HOME];
-        thread.volumes.take_network_events(thread.context.now_us);
+        thread.volumes.take_network_events(thread.context.now_us, 0);
         thread.complete_requests();
     }
 
@@ -494,6 +494,7 @@ fn threads(
                 link_threads: Default::default(),
                 // Only one of the threads reaches the scripted store.
                 shared_links: SharedLinks::new(0, vec![senders[index].clone()]),
+                lanes: Default::default(),
                 notices: Arc::new(|_| {}),
                 slow: Arc::default(),
             },

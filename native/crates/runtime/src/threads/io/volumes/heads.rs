@@ -4,9 +4,13 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
-use shoal_engine::head::{Head, HeadCommand, HeadConfig, HeadEvent, HeadStatus};
+use shoal_engine::client::ClientOp;
+use shoal_engine::head::{
+    DivisibleHead, HeadCommand, HeadConfig, HeadEvent, HeadStatus, LaneReport,
+};
 use shoal_types::VolumeId;
 
+use super::lanes::{Demand, LanePost, LaneRoutes};
 use super::{HeadKey, PortKey};
 
 /// The parameters of a new head.
@@ -24,9 +28,25 @@ pub enum Requester {
     Admission(PortKey),
 }
 
+/// What a head has done since the last call of [`HeadTable::take_activity`].
+pub struct Activity {
+    pub key: HeadKey,
+    pub has_requests: bool,
+    /// The mean depth of its queue.
+    pub depth: u64,
+    /// The threads of its lanes.
+    pub lanes: Vec<usize>,
+    /// Whether it is divided, or about to be.
+    pub may_have_lanes: bool,
+}
+
 struct HostedHead {
     volume: VolumeId,
-    head: Head,
+    head: DivisibleHead,
+    routes: LaneRoutes,
+    demand: Demand,
+    /// Whether the head is in `HeadTable::watched`.
+    is_watched: bool,
     requester: Requester,
     /// The time of the head's earliest pending timer.
     timer_us: Option<u64>,
@@ -54,22 +74,38 @@ pub struct HeadTable {
     /// have to update the heap.
     timers: BinaryHeap<Reverse<(u64, HeadKey)>>,
     scratch: Vec<HeadCommand>,
+    /// The heads that have had a request since `take_activity`, or are divided.
+    watched: Vec<HeadKey>,
+    /// The messages of this thread's heads and lanes for one another.
+    pub post: LanePost,
 }
 
 impl HeadTable {
+    pub fn new(post: LanePost) -> Self {
+        Self { post, ..Self::default() }
+    }
+
     pub fn insert(&mut self, new: NewHead, requester: Requester) {
-        let volume = new.config.volume;
-        let hosted = HostedHead { volume, head: Head::new(new.config), requester, timer_us: None };
+        let hosted = HostedHead {
+            volume: new.config.volume,
+            head: DivisibleHead::new(new.config),
+            routes: LaneRoutes::default(),
+            demand: Demand::default(),
+            is_watched: false,
+            requester,
+            timer_us: None,
+        };
         let replaced = self.heads.insert(new.key, hosted);
         debug_assert!(replaced.is_none(), "the key of a head is never reused");
     }
 
-    /// Removes a head if it exists.
+    /// Removes a head if it exists, and ends its lanes.
     ///
     /// # Panics
     /// If a command has not been executed, because it might belong to this head.
     pub fn remove(&mut self, key: HeadKey) {
         assert!(self.is_settled(), "commands are executed before a head is removed");
+        self.drive(key, |hosted, _| hosted.head.abandon());
         self.heads.remove(&key);
     }
 
@@ -87,10 +123,84 @@ impl HeadTable {
 
     /// Passes an event to a head and queues its commands. Does nothing if the head is gone.
     pub fn dispatch(&mut self, now_us: u64, key: HeadKey, event: HeadEvent) {
+        self.drive(key, |hosted, commands| hosted.head.handle(now_us, event, commands));
+    }
+
+    /// Passes a member's reply to a head, after the thread's own work has delayed it by `own_delay_us`.
+    pub fn on_reply(&mut self, now_us: u64, key: HeadKey, reply: HeadEvent, own_delay_us: u64) {
+        self.drive(key, |hosted, commands| {
+            hosted.head.set_own_delay_us(own_delay_us);
+            hosted.head.handle(now_us, reply, commands);
+        });
+    }
+
+    /// Passes a client request to a head, like [`Self::dispatch`], and measures the depth of its queue.
+    pub fn submit(&mut self, now_us: u64, key: HeadKey, op_id: u64, op: ClientOp) {
+        let mut is_new = false;
+        self.drive(key, |hosted, commands| {
+            is_new = !std::mem::replace(&mut hosted.is_watched, true);
+            hosted.demand.note_request(hosted.head.depth());
+            hosted.head.handle(now_us, HeadEvent::Request { op_id, op }, commands);
+        });
+        if is_new {
+            self.watched.push(key);
+        }
+    }
+
+    /// Passes the report of a lane to its head, unless that is gone.
+    pub fn on_report(&mut self, now_us: u64, key: HeadKey, report: LaneReport) {
+        self.drive(key, |hosted, commands| hosted.head.on_report(now_us, report, commands));
+    }
+
+    /// Tries to divide a head among these threads. It does nothing during an earlier attempt.
+    pub fn divide(&mut self, now_us: u64, key: HeadKey, threads: Vec<usize>) {
+        self.drive(key, |hosted, commands| {
+            if hosted.head.pause_until_us().is_none() {
+                hosted.routes.planned = threads;
+                hosted.head.divide(now_us, hosted.routes.planned.len() as u8, commands);
+            }
+        });
+    }
+
+    /// Tries to make a divided head whole.
+    pub fn join(&mut self, now_us: u64, key: HeadKey) {
+        self.drive(key, |hosted, _| hosted.head.join(now_us));
+    }
+
+    /// Describes the heads that have had a request since the last call, or are divided.
+    pub fn take_activity(&mut self) -> Vec<Activity> {
+        let mut all = Vec::new();
+        self.watched.retain(|key| {
+            let Some(hosted) = self.heads.get_mut(key) else { return false };
+            let demand = std::mem::take(&mut hosted.demand);
+            let may_have_lanes = hosted.head.lanes() > 0 || hosted.head.pause_until_us().is_some();
+            hosted.is_watched = may_have_lanes || !demand.is_empty();
+            if hosted.is_watched {
+                all.push(Activity {
+                    key: *key,
+                    has_requests: !demand.is_empty(),
+                    depth: demand.depth(hosted.head.depth()),
+                    lanes: hosted.routes.threads().take(hosted.head.lanes()).collect(),
+                    may_have_lanes,
+                });
+            }
+            hosted.is_watched
+        });
+        all
+    }
+
+    /// Calls `act` on a head if it exists, and queues the resulting commands, orders and timer.
+    #[inline]
+    fn drive(&mut self, key: HeadKey, act: impl FnOnce(&mut HostedHead, &mut Vec<HeadCommand>)) {
         let Some(hosted) = self.heads.get_mut(&key) else { return };
-        hosted.head.handle(now_us, event, &mut self.scratch);
+        act(hosted, &mut self.scratch);
         for command in self.scratch.drain(..) {
             self.commands.push_back((key, command));
+        }
+        if hosted.head.has_orders() {
+            for order in hosted.head.take_orders() {
+                self.post.order((key, hosted.volume), &mut hosted.routes, order);
+            }
         }
         if let Some(at_us) = hosted.earlier_timer() {
             self.timers.push(Reverse((at_us, key)));
@@ -147,8 +257,6 @@ impl HeadTable {
 
 #[cfg(test)]
 mod tests {
-    use shoal_engine::client::ClientOp;
-
     use super::*;
     use crate::threads::io::tests::rig::head_config;
 
@@ -159,7 +267,7 @@ mod tests {
         assert_eq!(heads.next_deadline_us(), None);
         let mut now_us = 1;
         let op = ClientOp::Read { offset: 0, len: 4096 };
-        heads.dispatch(now_us, 7, HeadEvent::Request { op_id: 1, op });
+        heads.submit(now_us, 7, 1, op);
         for _ in 0..3 {
             let due_us = heads.next_deadline_us().expect("a request waits");
             assert!(due_us > now_us);

@@ -10,6 +10,7 @@ mod decryptions;
 mod direct_reads;
 mod forwarded;
 mod heads;
+mod lanes;
 mod network;
 mod port;
 mod shared;
@@ -32,6 +33,8 @@ use cache::CacheIo;
 use decryptions::{Decryption, Decryptions};
 pub use heads::NewHead;
 use heads::{HeadTable, Requester};
+use lanes::{Balancer, LanePost, LaneTable, is_lane};
+pub use lanes::{Forced, LaneMessage, LaneSettings};
 use network::Network;
 use port::Route;
 pub use port::{Completed, NewPort, NewRoute, PortKey, Ports};
@@ -90,6 +93,7 @@ pub struct VolumeParts {
     pub links: Links,
     pub link_threads: LinkThreadSettings,
     pub shared_links: SharedLinks,
+    pub lanes: LaneSettings,
     pub notices: HeadSink,
     pub slow: Arc<SlowLog>,
 }
@@ -108,6 +112,8 @@ pub struct Finished {
 pub struct Volumes {
     ports: Ports,
     heads: HeadTable,
+    lanes: LaneTable,
+    balancer: Balancer,
     shared: SharedVolumes,
     network: Network,
     cache: CacheIo,
@@ -128,7 +134,9 @@ impl Volumes {
         let conns = LendingConns::new(parts.link_threads, deliver);
         Self {
             ports: Ports::default(),
-            heads: HeadTable::default(),
+            heads: HeadTable::new(LanePost::new(&parts.lanes)),
+            lanes: LaneTable::default(),
+            balancer: Balancer::new(parts.lanes),
             decryptions: Decryptions::new(parts.inbox.clone()),
             shared: SharedVolumes::new(parts.inbox, parts.budget),
             cache: CacheIo::new(parts.pool.clone()),
@@ -150,9 +158,7 @@ impl Volumes {
         let now_us = context.now_us;
         context.busy_poll.on_started(now_us);
         match self.ports.get(port).map(|port| port.route) {
-            Some(Route::Head(head)) => {
-                self.heads.dispatch(now_us, head, HeadEvent::Request { op_id, op });
-            }
+            Some(Route::Head(head)) => self.heads.submit(now_us, head, op_id, op),
             Some(Route::Forwarder { .. }) => {
                 self.shared.dispatch(now_us, port, SharedEvent::Request { op_id, op });
             }
@@ -190,10 +196,13 @@ impl Volumes {
                     return Some(finished);
                 }
             }
+            while let Some((key, front, command)) = self.lanes.next_command() {
+                self.execute_io(key, (front.key, front.volume), command, context);
+            }
             match self.shared.run(context.now_us, &mut self.network)? {
                 LocalWork::Submit { head, op_id, op } => {
                     context.busy_poll.on_started(context.now_us);
-                    self.heads.dispatch(context.now_us, head, HeadEvent::Request { op_id, op });
+                    self.heads.submit(context.now_us, head, op_id, op);
                 }
                 LocalWork::Expedite { head, op_id } => {
                     self.heads.dispatch(context.now_us, head, HeadEvent::Expedite { op_id });
@@ -235,11 +244,6 @@ impl Volumes {
                 let request = LocalRequest { owner: key, request_id, request };
                 self.network.start_request(disk, request, context);
             }
-            HeadCommand::Cache(command) => {
-                if let Some(event) = self.cache.execute(key, command, context) {
-                    self.heads.dispatch(now_us, key, HeadEvent::Cache(event));
-                }
-            }
             HeadCommand::Decrypt { op_id, read, trace, others } => {
                 let conns = &mut self.network.conns;
                 let others = others + self.decryptions.len();
@@ -272,15 +276,80 @@ impl Volumes {
                     self.shared.dispatch(now_us, port, SharedEvent::Completed { op_id, result });
                 }
             },
+            command => self.execute_io(key, (key, self.heads.volume(key)), command, context),
+        }
+        None
+    }
+
+    /// Executes a command that finishes no request. `owner` is the head `key` itself, or one of its lanes.
+    fn execute_io(
+        &mut self,
+        owner: HeadKey,
+        (key, volume): (HeadKey, VolumeId),
+        command: HeadCommand,
+        context: &mut IoContext,
+    ) {
+        let now_us = context.now_us;
+        match command {
+            HeadCommand::Send { disk, request_id, request } => {
+                self.network.start_request(
+                    disk,
+                    LocalRequest { owner, request_id, request },
+                    context,
+                );
+            }
+            HeadCommand::Cache(command) => {
+                if let Some(event) = self.cache.execute(owner, command, context) {
+                    dispatch(
+                        &mut self.heads,
+                        &mut self.lanes,
+                        now_us,
+                        owner,
+                        HeadEvent::Cache(event),
+                    );
+                }
+            }
             HeadCommand::ReportUnreachable { disk, reason: ReportReason::Slow }
                 if self.network.links.is_responsive(disk, now_us)
                     || self.network.links.is_queued(disk, now_us)
                     || self.network.is_held_up(disk) => {}
             HeadCommand::ReportUnreachable { disk, reason: ReportReason::Disconnected }
                 if self.network.links.is_connected(disk) => {}
-            command => (self.notices)(HeadNotice { key, volume: self.heads.volume(key), command }),
+            command => (self.notices)(HeadNotice { key, volume, command }),
         }
-        None
+    }
+
+    /// Handles the messages that one thread has sent to the heads and lanes of this one.
+    pub fn on_lane_messages(&mut self, messages: Vec<LaneMessage>, now_us: u64) {
+        if self.is_stopped {
+            return;
+        }
+        for message in messages {
+            match message {
+                LaneMessage::Report { head, report } => self.heads.on_report(now_us, head, report),
+                LaneMessage::Instruct { key, instruction } => {
+                    self.reset_backoffs(instruction.views(), now_us);
+                    self.lanes.instruct(now_us, key, instruction, &mut self.heads.post);
+                }
+                LaneMessage::Start { key, front, lane, cache } => {
+                    // This thread has not received the views that brought the lane's disks back.
+                    self.network.links.reset_all_backoffs(now_us);
+                    self.lanes.start(now_us, key, front, lane, &mut self.heads.post);
+                    // The threads learn of a new device one after the other (rule L9).
+                    if !self.heads.post.has_cache(cache.as_ref()) {
+                        let event = self.cache_availability();
+                        self.lanes.dispatch(now_us, key, event, &mut self.heads.post);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Makes the links to the members of these views redial soon, because writes wait for those.
+    fn reset_backoffs(&mut self, views: &[PgView], now_us: u64) {
+        for disk in views.iter().flat_map(PgView::targets) {
+            self.network.links.reset_backoff(now_us, disk);
+        }
     }
 
     pub fn on_decrypted(&mut self, number: u64, reply: ClientReply) {
@@ -357,9 +426,7 @@ impl Volumes {
         let now_us = context.now_us;
         match message {
             VolumeMessage::Head { key, event } => {
-                for disk in views_of(&event).iter().flat_map(PgView::targets) {
-                    self.network.links.reset_backoff(now_us, disk);
-                }
+                self.reset_backoffs(event.views(), now_us);
                 self.heads.dispatch(now_us, key, event);
             }
             VolumeMessage::Shared { port, message } => {
@@ -374,8 +441,10 @@ impl Volumes {
                 self.heads.broadcast(now_us, &HeadEvent::AvoidedDisks(disks));
             }
             VolumeMessage::Cache(device) => {
+                self.heads.post.cache.clone_from(&device);
                 self.cache.set_device(device);
-                self.heads.broadcast(now_us, &self.cache_availability());
+                let event = self.cache_availability();
+                broadcast(&mut self.heads, &mut self.lanes, now_us, &event);
             }
             VolumeMessage::Rename { port, name } => self.ports.rename(port, name),
             VolumeMessage::LiftLimits { port } => {
@@ -417,6 +486,7 @@ impl Volumes {
     /// Closes all connections to other peers, and accepts no more forwarders.
     pub fn stop(&mut self) {
         self.is_stopped = true;
+        self.lanes = LaneTable::default();
         self.network.conns.close_all();
     }
 
@@ -426,7 +496,7 @@ impl Volumes {
     pub fn on_completion(&mut self, tag: Tag, result: i32, now_us: u64) {
         let Tag::Cache(tag) = tag else { return self.network.on_completion(tag, result, now_us) };
         if let Some((head, event)) = self.cache.on_completion(tag, result) {
-            self.heads.dispatch(now_us, head, HeadEvent::Cache(event));
+            dispatch(&mut self.heads, &mut self.lanes, now_us, head, HeadEvent::Cache(event));
         }
     }
 
@@ -447,19 +517,29 @@ impl Volumes {
         }
     }
 
-    /// Passes what has arrived from stores and peers to the heads and forwarders.
-    pub fn take_network_events(&mut self, now_us: u64) {
+    /// Passes what has arrived from stores and peers to the heads and forwarders. The thread's own work
+    /// has delayed it by `own_delay_us`.
+    pub fn take_network_events(&mut self, now_us: u64, own_delay_us: u64) {
         self.network.take_conn_events(now_us, |event| self.shared.on_conn(now_us, event));
         self.network.take_link_events(|event| match event {
             LinkEvent::Reply { disk, owner, request_id, reply } => {
                 let event = HeadEvent::Reply { disk, request_id, reply };
-                self.heads.dispatch(now_us, owner, event);
+                if is_lane(owner) {
+                    self.lanes.on_reply(now_us, owner, event, own_delay_us, &mut self.heads.post);
+                } else {
+                    self.heads.on_reply(now_us, owner, event, own_delay_us);
+                }
             }
             LinkEvent::Connected { disk } => {
-                self.heads.broadcast(now_us, &HeadEvent::Connected { disk });
+                broadcast(&mut self.heads, &mut self.lanes, now_us, &HeadEvent::Connected { disk });
             }
             LinkEvent::Disconnected { disk } => {
-                self.heads.broadcast(now_us, &HeadEvent::Disconnected { disk });
+                broadcast(
+                    &mut self.heads,
+                    &mut self.lanes,
+                    now_us,
+                    &HeadEvent::Disconnected { disk },
+                );
             }
         });
     }
@@ -468,14 +548,19 @@ impl Volumes {
     pub fn tick(&mut self, context: &mut IoContext) {
         self.network.tick(context);
         self.heads.tick(context.now_us);
+        self.lanes.tick(context.now_us, &mut self.heads.post);
+        self.balancer.tick(context.now_us, &mut self.heads);
         self.shared.tick(context.now_us);
     }
 
     /// Sends what is queued for stores and peers. Returns the time at which `tick` may have work.
     pub fn flush(&mut self, reactor: &mut Reactor<Tag>) -> Option<u64> {
         self.network.flush(reactor);
+        self.heads.post.flush(reactor);
         let deadlines = [
             self.heads.next_deadline_us(),
+            self.lanes.next_deadline_us(),
+            self.balancer.next_deadline_us(),
             self.shared.next_deadline_us(),
             self.network.links.next_deadline_us(),
             self.network.conns.next_deadline_us(),
@@ -488,6 +573,7 @@ impl Volumes {
         self.finished.is_empty()
             && self.network.is_settled()
             && self.heads.is_settled()
+            && self.lanes.is_settled()
             && self.shared.is_settled()
     }
 
@@ -519,11 +605,24 @@ impl Volumes {
     }
 }
 
-/// Returns the PG views that an event carries.
-fn views_of(event: &HeadEvent) -> &[PgView] {
-    match event {
-        HeadEvent::View(view) | HeadEvent::ViewRefreshed { view, .. } => std::slice::from_ref(view),
-        HeadEvent::Granted { views, .. } | HeadEvent::Chain { views, .. } => views,
-        _ => &[],
+/// Passes an event of this thread's connections or cache to the head or the lane that has this key.
+#[inline]
+fn dispatch(
+    heads: &mut HeadTable,
+    lanes: &mut LaneTable,
+    now_us: u64,
+    key: HeadKey,
+    event: HeadEvent,
+) {
+    if is_lane(key) {
+        lanes.dispatch(now_us, key, event, &mut heads.post);
+    } else {
+        heads.dispatch(now_us, key, event);
     }
+}
+
+/// Passes such an event to every head and lane. A lane receives all other events through its head.
+fn broadcast(heads: &mut HeadTable, lanes: &mut LaneTable, now_us: u64, event: &HeadEvent) {
+    heads.broadcast(now_us, event);
+    lanes.broadcast(now_us, event, &mut heads.post);
 }
