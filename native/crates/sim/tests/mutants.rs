@@ -172,7 +172,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     // Here, the joiner that reaches no source is in the other site, but is not excluded.
     (Mutant::ExcludedPeerJoinsFirst, "plain,liveness,paths,sites,outages", 13_110_433),
     (Mutant::ChoiceNeverRevised, "sites,outages", 6),
-    (Mutant::OldCredentialsProposed, "tie-breaker", 0),
+    (Mutant::OldCredentialsProposed, "tie-breaker", 1),
     (Mutant::BetterSideExcluded, "sites,outages", 7),
     (Mutant::RelapseAwaitsReport, "paths", 115),
     (Mutant::IsolatedVoterClaimsFirst, "tie-breaker,sites", 2),
@@ -256,7 +256,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
         9_340_756,
     ),
     (Mutant::SalvageKeepsUnprovenRows, "erasure,double-faults", 32),
-    (Mutant::StaleShardOutlivesSalvage, "erasure,double-faults", 33),
+    (Mutant::StaleShardOutlivesSalvage, "erasure,double-faults", 1_034),
     (Mutant::AuditWithoutVote, "plain,audits", 5),
     (Mutant::OddShardNotNamed, "erasure,audits", 3),
     (Mutant::OutdatedReplicaServes, "plain,audits", 2),
