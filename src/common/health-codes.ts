@@ -44,7 +44,7 @@ export const impacts: Readonly<Record<string, Impact>> = {
   tie_break_lost: 'no_view',
   tie_break_unconfirmed: 'no_view',
   volume_key_lost: 'lost_data',
-  voters_rolled_back: 'risks_data',
+  voters_rolled_back: 'no_view',
   write_cache_unflushed: 'risks_data',
   writes_waiting: 'stops_clients',
 }
