@@ -5,7 +5,7 @@ import type { BenchParams, DataMethods } from './generated/protocol.ts'
 export type * from './generated/protocol.ts'
 
 /** The lowest protocol version that the control process speaks. */
-export const protocolMin = 4
+export const protocolMin = 5
 /** The highest protocol version that the control process speaks. */
 export const protocolMax = 5
 

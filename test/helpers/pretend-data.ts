@@ -151,7 +151,7 @@ export class PretendData {
 
   readonly #handlers: Handlers = {
     hello: () => ({
-      protocol: 4,
+      protocol: 5,
       version: '0.1.0',
       pid: process.pid,
       started_at_ms: 1,
