@@ -74,9 +74,9 @@ scenario('a peer keeps its data from a majority that was restored', async () => 
     return statuses.some(({ reasons }) => reasons[0]?.code === 'voters_rolled_back')
   })
   await demo.killAtOnce(...late)
-  await until('p3 is recovered', () =>
-    demo.json('p3', 'cluster', 'recover', '--confirm', 'demo').then(Boolean, () => false),
-  )
+  // The end of p3's last resync may be missing from its state, so that its replicas do not count yet.
+  const recover = ['cluster', 'recover', '--allow-data-loss', '--confirm', 'demo']
+  await until('p3 is recovered', () => demo.json('p3', ...recover).then(Boolean, () => false))
   await demo.json('p3', 'policy', 'set', 'default', '--min-in-sync', '1')
   const { uri } = await demo.json<{ uri: string }>('p3', 'export', 'create', 'demo', '--takeover')
   await qemuIo(uri, 'read -P 0xbb 0 8M')
