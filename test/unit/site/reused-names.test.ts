@@ -30,7 +30,7 @@ test.after(() => rmSync(dir, { recursive: true }))
 
 /** Returns a cluster whose volume 9 has followed volume 8 under release 1.1, which recorded no lineage. */
 async function upgraded() {
-  const state = { ...threePeers(), level_newest: 5, volumes: [makeVolume(9, 'gold')] }
+  const state = { ...threePeers(), level: 4, volumes: [makeVolume(9, 'gold')] }
   const path = mkdtempSync(join(dir, 'target-'))
   const place = { type: 'directory', path } as const
   state.sites.targets.push({ name: 't', place, is_encrypted: false, sealed: '' })

@@ -117,7 +117,12 @@ test("a tenant cannot cancel the rollback of a group with another project's volu
 test("a tenant cannot restore what its volume held under another project's name", async () => {
   const { targets } = site.services.sites
   const { open } = targets
-  const former = { volume: 'shop-a', snapshot: 's', doubt: null, isSigned: true }
+  const { cluster_id, volumes } = site.data.state!
+  const origin = {
+    chain: `20300101-000000-${cluster_id.slice(0, 8)}-0000`,
+    manifest: { volume_id: volumes.find(one => one.name === 'lab-a')!.id },
+  }
+  const former = { volume: 'shop-a', snapshot: 's', doubt: null, isSigned: true, ...origin }
   targets.open = async () => ({ catalog: async () => [former] }) as never
   const selector = { target: 't', volume: 'lab-a', snapshot: 's' }
   const body = { ...selector, name: 'lab-copy', policy: null, skip_damaged: false }

@@ -83,7 +83,7 @@ test('an upgrade closes the schedules to tenants, and keeps the volumes that the
   const volumes = async () =>
     (await site.api.call('named_schedule.list')).map(one => one.volumes.join(' '))
   await selected({ group: true })
-  await site.mutate(state => void state.level_newest++)
+  await site.mutate(state => void state.level--)
   await site.cluster.change(state => {
     const { project: _, ...earlier } = namedSchedules(state).find(one => one.name === 's')!
     const schedules = [earlier, { ...earlier, name: 'u', project: null }]

@@ -5,7 +5,7 @@ import { inheritedLineages } from '../../../state/documents/backup-records.ts'
 import { projectLookup } from '../../../state/documents/projects.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
 import type { Entry } from './catalog.ts'
-import { originOfBackup } from './lineages.ts'
+import { writerOf } from './layout.ts'
 
 /** Relates backups to the volumes and projects of one state. */
 export class Owners {
@@ -47,7 +47,7 @@ export class Owners {
   }
 
   #isOwn(backup: Entry): boolean {
-    return this.#state.cluster_id.startsWith(originOfBackup(backup).cluster_id)
+    return this.#state.cluster_id.slice(0, 8) === writerOf(backup.chain)
   }
 
   #intact(id: number): VolumeRecord | undefined {
