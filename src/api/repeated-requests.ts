@@ -1,8 +1,10 @@
 // Applies a request once, however often a client sends it with the same `Idempotency-Key`. The first commit of
 // the request records the key in the cluster state. Replies can hold secrets, so only the memory of the
 // peer that has made one keeps it.
+
 import { createHash } from 'node:crypto'
 import { ShoalError } from '../common/errors.ts'
+import { systemRandom } from '../common/random.ts'
 import type { Caller } from '../common/roles.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { Collection } from '../data/documents.ts'
@@ -13,10 +15,12 @@ const repliesMax = 1_024
 const keysPerDocumentMax = 32
 
 /**
- * The digests of the latest requests with a key. They are spread over 256 documents by their first
+ * The latest requests with a key, each as `DIGEST RUN`. They are spread over 256 documents by their first
  * byte, so that simultaneous requests seldom conflict.
  */
 const appliedRequests = new Collection<string[]>('applied-requests')
+
+type Port = Pick<ClusterPort, 'change' | 'provided' | 'state' | 'tryCatchUp'>
 
 /** What identifies a request. A key that is used again for another request has no effect. */
 export interface KeyedRequest {
@@ -27,10 +31,10 @@ export interface KeyedRequest {
 
 /** Owns the replies to this peer's latest requests with a key. */
 export class RepeatedRequests {
-  readonly #cluster: Pick<ClusterPort, 'provided'>
+  readonly #cluster: Port
   readonly #replies = new Map<string, Promise<unknown>>()
 
-  constructor(cluster: Pick<ClusterPort, 'provided'>) {
+  constructor(cluster: Port) {
     this.#cluster = cluster
   }
 
@@ -49,20 +53,37 @@ export class RepeatedRequests {
     const digest = createHash('sha256').update(identity).digest('hex').slice(0, 32)
     const known = this.#replies.get(digest)
     if (known) return known
-    const reply = this.#cluster.provided(state => refuseApplied(state, digest), run, {
-      writes: appliedRequests.edit(digest.slice(0, 2), (old = []) =>
-        [...old, digest].slice(-keysPerDocumentMax),
-      ),
-    })
+    const reply = this.#runUnlessApplied(digest, run)
     this.#replies.set(digest, reply)
     if (this.#replies.size > repliesMax) this.#replies.delete(this.#replies.keys().next().value!)
     reply.catch(() => this.#replies.delete(digest))
     return reply
   }
+
+  async #runUnlessApplied(digest: string, run: () => Promise<unknown>): Promise<unknown> {
+    const cluster = this.#cluster
+    const own = `${digest} ${systemRandom.hex(4)}`
+    const check = (state: ClusterState) => refuseApplied(state, digest, own)
+    const writes = appliedRequests.edit(digest.slice(0, 2), (old = []) =>
+      old.includes(own) ? old : [...old, own].slice(-keysPerDocumentMax),
+    )
+    const reply = await cluster.provided(check, run, { writes }).catch(async thrown => {
+      // A simultaneous run may have caused this error, for example by taking the name.
+      await cluster.tryCatchUp()
+      check(await cluster.state())
+      throw thrown
+    })
+    // The data process commits some changes itself, such as an export.
+    if (!appliedRequests.get(await cluster.state(), digest.slice(0, 2))?.includes(own))
+      await cluster.change(writes)
+    return reply
+  }
 }
 
-function refuseApplied(state: ClusterState, digest: string): void {
-  if (!appliedRequests.get(state, digest.slice(0, 2))?.includes(digest)) return
+/** Refuses a request that another run than `own` has applied. */
+function refuseApplied(state: ClusterState, digest: string, own: string): void {
+  const runs = appliedRequests.get(state, digest.slice(0, 2)) ?? []
+  if (!runs.some(one => one.startsWith(digest) && one !== own)) return
   throw new ShoalError('conflict', 'this request has changed the cluster already', {
     why: 'it was sent before with the same Idempotency-Key, and was not applied again',
     next: 'read the object to see the result, or send the request with a new key',

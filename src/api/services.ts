@@ -85,7 +85,7 @@ export interface EventQuery {
 
 /** The services that route handlers call. */
 export interface Services extends FloatingOperations {
-  cluster: Pick<ClusterPort, 'catchUp' | 'tryCatchUp' | 'state' | 'provided'>
+  cluster: Pick<ClusterPort, 'catchUp' | 'tryCatchUp' | 'state' | 'change' | 'provided'>
   membership: Membership
   stop: ClusterStop
   time: ClusterTime

@@ -233,7 +233,8 @@ export class ClusterPort {
    */
   #rethrow(thrown: unknown): never {
     if (thrown instanceof ShoalError && Object.hasOwn(errorCodes, String(thrown.data?.code))) {
-      const { code, message, why, next, data } = thrown
+      const { message, why, next, data } = thrown
+      const code = faultCodes[data?.fault as Fault] ?? thrown.code
       const named = this.#withNames({ ...data, message } as Rejection)
       throw new ShoalError(code, named.message, { why, next, data })
     }
@@ -308,6 +309,7 @@ const errorCodes: Record<Rejection['code'], ErrorCode> = {
 /** The faults that a service also checks for. Both must report them with the same code. */
 const faultCodes: Partial<Record<Fault, ErrorCode>> = {
   converting: 'busy',
+  deleting: 'not_found',
   internal: 'internal',
   iscsi_target: 'busy',
   not_recycled: 'not_found',

@@ -158,6 +158,7 @@ export class Exports {
       throw thrown
     }
     this.#cluster.invalidate()
+    await this.#undoIfRenamed(volume, created)
     if (settings.reuse_name) await reuseName(this.#cluster, nbdClaim(volume))
     if (!created.is_served) await this.#untilServed([volume])
     if (socket !== this.#init.socketPath && !workloadOf(state, volume.id)) await this.#share(socket)
@@ -315,6 +316,20 @@ export class Exports {
     const own = state.exports.filter(one => this.#hasOwnSocket(one) && !services.has(one.volume))
     for (const path of own.map(one => socketOf(one)!).filter(existsSync))
       await this.#init.shareSocket(path)
+  }
+
+  /**
+   * The data process commits an export outside of any transaction. A rename can precede that commit, and
+   * the socket and the URI would then have a name that the volume no longer has.
+   */
+  async #undoIfRenamed(volume: VolumeRecord, { export_id }: CreatedExport): Promise<void> {
+    if (volume.reader !== null || volume.attachments.length > 0) return
+    if (volumeWithId(await this.#cluster.state(), volume.id)?.name === volume.name) return
+    await this.#cluster.data.request('export.delete', { export_id, force: false })
+    this.#cluster.invalidate()
+    throw new ShoalError('not_found', `volume ${volume.name} has just been renamed`, {
+      next: 'list the volumes: shoal volume list',
+    })
   }
 
   async #request(request: CreateExportParams) {

@@ -67,15 +67,48 @@ test('a reply describes its own commit, although the volume is renamed at once',
   assert.equal([name, size, data.state!.volumes[0]!.name], ['db', 2 * GiB, 'later'])
 })
 
-test('a request with an Idempotency-Key is applied once, through any peer', async () => {
-  const send = async (at: number, key: string) => {
-    const headers = { 'idempotency-key': key, 'content-type': 'application/json' }
-    const socketPath = join(peers[at]!.dir, 'api.sock')
-    const sent = request({ socketPath, method: 'POST', path: '/v1/tokens', headers })
-    sent.end(JSON.stringify({ name: 'ci', role: 'viewer' }))
-    const [response] = await once(sent, 'response')
-    return (await json(response)) as { token: string; name: string }
+/** Sends a request with an Idempotency-Key to a peer, and returns the body of its reply. */
+async function post(at: number, key: string, path: string, body: object) {
+  const headers = { 'idempotency-key': key, 'content-type': 'application/json' }
+  const socketPath = join(peers[at]!.dir, 'api.sock')
+  const sent = request({ socketPath, method: 'POST', path, headers })
+  sent.end(JSON.stringify(body))
+  const [response] = await once(sent, 'response')
+  return (await json(response)) as { token: string; name: string; data?: { is_repeated: true } }
+}
+
+test('a repeated export is not applied again, although the data process commits it', async () => {
+  await post(0, 'one', '/v1/exports', { volume: 'db' })
+  assert.ok((await post(1, 'one', '/v1/exports', { volume: 'db' })).data?.is_repeated)
+})
+
+test('a repetition that fails because of the first request says that it is one', async () => {
+  const body = { name: 'pager', webhook: 'http://127.0.0.1:1/hook' }
+
+  const second = peers[1]!.services.alerts
+  const addTarget = second.addTarget.bind(second)
+  second.addTarget = async wanted => {
+    await post(0, 'one', '/v1/alerts/targets', body)
+    await peers[1]!.cluster.catchUp()
+    return addTarget(wanted)
   }
+  assert.ok((await post(1, 'one', '/v1/alerts/targets', body)).data?.is_repeated)
+})
+
+test('an export is taken back if a rename has preceded its commit', async () => {
+  const { api, data } = peers[0]!
+  data.overrides.set('export.create', params => {
+    data.overrides.clear()
+    data.apply({ type: 'rename_volume', volume: 1, name: 'later' })
+    return data.answer('export.create', { ...params, volume: 'later' })
+  })
+  await failure(api.call('export.create', { body: { volume: 'db' } as never }), 'not_found')
+  assert.equal(data.state!.exports, [])
+})
+
+test('a request with an Idempotency-Key is applied once, through any peer', async () => {
+  const send = (at: number, key: string) =>
+    post(at, key, '/v1/tokens', { name: 'ci', role: 'viewer' })
   const first = await send(0, 'one')
   assert.match(first.token, /^shoal_/)
   await peers[0]!.api.call('token.revoke', { params: { name: 'ci' } })

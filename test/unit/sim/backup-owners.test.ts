@@ -65,6 +65,29 @@ test('backups follow a volume out of its project, and name it wherever they are 
     assert.equal((await stage.require(cluster, 'backup.delete', { body })).owners, ['kept'])
   }))
 
+test('a name does not stand for the backups of a renamed volume once another volume has it', () =>
+  simulate(async site => {
+    const { stage, cluster } = site
+    await site.setUp(null)
+    await backUp(site, 'web')
+    await stage.require(cluster, 'volume.rename', {
+      params: { name: 'web' },
+      body: { name: 'kept' },
+    })
+    await stage.createVolume(cluster, 'web')
+    const body = { target: 'vault', volume: 'web' }
+    for (const answer of [
+      await stage.call(cluster, 'backup.delete', { body }),
+      await stage.call(cluster, 'backup.restore', {
+        body: { ...body, name: 'web', rollback: true },
+      }),
+    ])
+      assert.is(
+        answer.outcome === 'refused' && answer.error.message,
+        'vault/web has backups of the volume that is now kept',
+      )
+  }))
+
 test('a cancellation that names a target leaves the backups to the others', () =>
   simulate(async site => {
     const { stage, cluster, world, bucket } = site

@@ -61,7 +61,7 @@ import {
   isFrom,
   writerOf,
 } from './layout.ts'
-import { Owners } from './owners.ts'
+import { Owners, refuseOfRenamed } from './owners.ts'
 import { knownCatalog, Pins } from './pins.ts'
 import { queueBackups } from './queue.ts'
 import { refuseOversized } from './restore-space.ts'
@@ -461,6 +461,7 @@ export class Backups {
         next: `find the unwanted full backups with "shoal backup list ${target}/${volume}", and delete each with its chain: shoal backup delete ${target}/${volume}@SNAPSHOT`,
       })
     }
+    if (snapshot === null) refuseOfRenamed(await cluster.state(), selector, all)
     const log = new DamageLog(cluster, archive)
     const findings = new FindingLog(cluster, target)
     await log.forgetDeleted()
@@ -536,6 +537,8 @@ export class Backups {
     const state = await this.#context.cluster.state()
     const isInPlace = checkDestination(state, wanted)
     const { archive, id, warning } = await this.choose(wanted, checkSource)
+    if (wanted.rollback && wanted.snapshot === null && wanted.name === wanted.volume)
+      refuseOfRenamed(state, wanted, [id])
     const chain = await archive.chain(id)
     await new DamageLog(this.#context.cluster, archive).addGaps(id, chain)
     if (!chain.isComplete && (!skip_damaged || chain.size === 0))

@@ -1,11 +1,15 @@
 // Says whose a backup is (docs/internals/backups.md). A backup is filed under a name, which can pass to
 // another volume, as a prefix can to another project. Its manifest has the identities of both.
-import { type ClusterState, isIntact, type VolumeRecord } from '../../../data/state.ts'
+
+import { ShoalError } from '../../../common/errors.ts'
+import { type ClusterState, isActive, isIntact, type VolumeRecord } from '../../../data/state.ts'
+import { volumeNamed } from '../../../data/state-delta.ts'
 import { inheritedLineages } from '../../../state/documents/backup-records.ts'
 import { projectLookup } from '../../../state/documents/projects.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
 import type { Entry } from './catalog.ts'
 import { writerOf } from './layout.ts'
+import type { BackupSelector } from './selection.ts'
 
 /** Relates backups to the volumes and projects of one state. */
 export class Owners {
@@ -23,6 +27,12 @@ export class Owners {
   /** Returns the volume of which the backup was taken, or else one that was restored from its backups. */
   volumeOf(backup: Entry): VolumeRecord | undefined {
     return this.#original(backup) ?? this.#heirs.get(backup.lineage)?.[0]
+  }
+
+  /** Returns the existing volume of which the backup was taken, unless that has the name `name`. */
+  renamedFrom(name: string, backup: Entry): VolumeRecord | undefined {
+    const original = this.#original(backup)
+    return original && isActive(original) && original.name !== name ? original : undefined
   }
 
   /** Returns the backups that a token with this prefix may read. Null stands for any other caller. */
@@ -54,4 +64,26 @@ export class Owners {
     const volume = volumeWithId(this.#state, id)
     return volume && isIntact(volume) ? volume : undefined
   }
+}
+
+/**
+ * Refuses to take the backups of a renamed volume for those of the volume that has its former name now.
+ * @throws ShoalError `conflict`.
+ */
+export function refuseOfRenamed(
+  state: ClusterState,
+  { target, volume }: BackupSelector,
+  backups: readonly Entry[],
+): void {
+  if (!volumeNamed(state, volume)) return
+  const owners = new Owners(state)
+  const renamed = backups.map(one => owners.renamedFrom(volume, one)).find(Boolean)
+  if (!renamed) return
+  throw new ShoalError(
+    'conflict',
+    `${target}/${volume} has backups of the volume that is now ${renamed.name}`,
+    {
+      next: `find the one that you mean with "shoal backup list ${target}/${volume}", and name it: ${target}/${volume}@SNAPSHOT`,
+    },
+  )
 }
