@@ -78,26 +78,10 @@ export class NvmeExports {
    */
   async create(request: NewNvmeExport) {
     const state = await this.#lifecycle.cluster.state()
-    const volume = findVolume(state, request.volume)
-    if (serviceOf(state, volume.id)) {
-      throw new ShoalError('exists', `${volume.name} is already shared or exported`, {
-        next: `shoal volume show ${volume.name}`,
-      })
-    }
-    refuseIfAttached(state, volume)
-    const port = choosePort(state, request.port)
-    refuseUnfinishedMove(volume)
-    const isChoice = request.peers.length === 0
-    const candidates: Candidate[] = []
-    for (const text of isChoice ? defaultPeers(state) : new Set(request.peers))
-      candidates.push(candidateFor(state, text, port, candidates))
-    const protocol = {
-      type: 'nvme' as const,
-      // Linux resumes its writes before it compares the UUID of the namespace (docs/internals/clients.md).
-      nqn: `${namePrefix}:${state.name}:${volume.name}:${volume.id}`,
-      transports: [...new Set(request.transports)],
-      hosts: checkHosts(state, request.hosts),
-    }
+    const {
+      volume,
+      settings: { protocol },
+    } = planExport(state, request)
     if (!request.reuse_name) {
       const flags = {
         nvme: true,
@@ -108,13 +92,13 @@ export class NvmeExports {
       }
       await refuseIfAwaited(this.#lifecycle.cluster, volume, { address: protocol.nqn, flags })
     }
-    const settings = { candidates, protocol, is_enabled: false }
     const identity = systemRandom.hex(16)
-    await this.#lifecycle.cluster.change(now => {
-      refuseIfAttached(now, findVolume(now, request.volume))
-      checkHosts(now, request.hosts)
-      return { type: 'create_service', volume: volume.id, identity, settings }
+    const settings = await this.#lifecycle.cluster.change(now => {
+      const { settings } = planExport(now, request)
+      const writes = { type: 'create_service', volume: volume.id, identity, settings } as const
+      return { writes, reply: () => settings }
     })
+    const isChoice = request.peers.length === 0
     const wanted = { ...settings, is_enabled: request.enabled ?? true }
     const found = (await this.#lifecycle.launch(volume.id, wanted, isChoice)) as Found
     return nvmeView(found.state, found.service, [])
@@ -232,4 +216,28 @@ function candidateFor(
   let slot = (others.at(-1)?.slot ?? -1) + 1
   while (others.some(one => one.slot === slot % slotCount)) slot++
   return { peer: peer.id, portal, slot: slot % slotCount }
+}
+
+/** Returns the volume of a new export, and the settings with which it is created. */
+function planExport(state: ClusterState, request: NewNvmeExport) {
+  const volume = findVolume(state, request.volume)
+  if (serviceOf(state, volume.id)) {
+    throw new ShoalError('exists', `${volume.name} is already shared or exported`, {
+      next: `shoal volume show ${volume.name}`,
+    })
+  }
+  refuseIfAttached(state, volume)
+  const port = choosePort(state, request.port)
+  refuseUnfinishedMove(volume)
+  const candidates: Candidate[] = []
+  for (const text of request.peers.length === 0 ? defaultPeers(state) : new Set(request.peers))
+    candidates.push(candidateFor(state, text, port, candidates))
+  const protocol = {
+    type: 'nvme' as const,
+    // Linux resumes its writes before it compares the UUID of the namespace (docs/internals/clients.md).
+    nqn: `${namePrefix}:${state.name}:${volume.name}:${volume.id}`,
+    transports: [...new Set(request.transports)],
+    hosts: checkHosts(state, request.hosts),
+  }
+  return { volume, settings: { candidates, protocol, is_enabled: false } }
 }

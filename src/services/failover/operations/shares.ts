@@ -6,7 +6,6 @@ import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
 import { systemRandom } from '../../../common/random.ts'
 import { formatSize } from '../../../common/units.ts'
-import { writeCommands } from '../../../data/documents.ts'
 import { isUpgraded, requireUpgrade } from '../../../data/level.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
@@ -122,37 +121,39 @@ export class Shares {
   async create(request: NewShare, createVolume: (size: number) => Promise<unknown>) {
     const { cluster } = this.#lifecycle
     const before = await cluster.state()
-    const { address, share } = newSettings(before, request)
-    const named = [...new Set(request.peers)].map(name =>
-      requireTrusted(findPeer(before, name), 'serve a share'),
-    )
-    const peers = named.length > 0 ? named : possibleCandidates(before)
-    const candidates = peers.map(({ id }) => ({ peer: id, portal: null, slot: 0 }))
+    const { address } = newSettings(before, request)
+    candidatesOf(before, request)
     // No volume has the ID 0, which stands for the one that is about to be created.
     const owner = request.size === null ? findVolume(before, request.name).id : 0
     const claim = { kind: 'share', name: shareHost({ address }), owner } as const
-    if (!request.reuse_name) {
-      refuseIfHeld(before, claim)
-      if (isAwaited(before, owner, claim.name)) throw oldClientsError(request.name, claim.name)
+    const refuseOldClients = (state: ClusterState) => {
+      if (request.reuse_name) return
+      refuseIfHeld(state, claim)
+      if (isAwaited(state, owner, claim.name)) throw oldClientsError(request.name, claim.name)
     }
+    refuseOldClients(before)
     if (request.size !== null) await createVolume(request.size)
     const volume = findVolume(await cluster.state(), request.name).id
-    // A clone has the inodes of its origin, and would otherwise accept the file handles of that.
-    if (request.protocol === 'nfs') share.export_id = exportIds.first + (volume % exportIds.count)
-    const spec = shareSpec(request.protocol, { id: volume, name: request.name }, address)
-    const settings = { candidates, protocol: { ...spec, access: [], share }, is_enabled: false }
-    const record = newWorkload(systemRandom.hex(16), settings)
+    const identity = systemRandom.hex(16)
     try {
-      await cluster.change(state => {
+      const settings = await cluster.change(state => {
+        const { share } = newSettings(state, request)
+        const candidates = candidatesOf(state, request)
+        refuseOldClients(state)
         requireUnclaimed(state, request.name)
-        refuseIfAddressTaken(state, address)
-        return writeCommands([workloadWrite(state, record, record)])
+        // A clone has the inodes of its origin, and would otherwise accept the file handles of that.
+        if (request.protocol === 'nfs')
+          share.export_id = exportIds.first + (volume % exportIds.count)
+        const spec = shareSpec(request.protocol, { id: volume, name: request.name }, address)
+        const settings = { candidates, protocol: { ...spec, access: [], share }, is_enabled: false }
+        const record = newWorkload(identity, settings)
+        return { writes: workloadWrite(state, record, record), reply: () => settings }
       })
       const wanted = { ...settings, is_enabled: request.enabled ?? true }
       const found = (await this.#lifecycle.launch(
         volume,
         wanted,
-        named.length === 0,
+        request.peers.length === 0,
       )) as Found<Share>
       if (request.reuse_name) await reuseName(cluster, claim)
       return shareView(found.state, found.service, [])
@@ -333,6 +334,15 @@ function chooseTask(
   throw new ShoalError('busy', `a ${pending.kind} of share ${name} is running`, {
     next: `wait for it, or cancel it: shoal share set ${name} --disable`,
   })
+}
+
+/** Returns the peers that the request names, or else all that can serve a share. */
+function candidatesOf(state: ClusterState, request: NewShare) {
+  const named = [...new Set(request.peers)].map(name =>
+    requireTrusted(findPeer(state, name), 'serve a share'),
+  )
+  const peers = named.length > 0 ? named : possibleCandidates(state)
+  return peers.map(({ id }) => ({ peer: id, portal: null, slot: 0 }))
 }
 
 function newSettings(state: ClusterState, request: NewShare) {

@@ -290,16 +290,18 @@ export class Backups {
 
   /** Removes a schedule, and keeps its backups. The volume may be in the recycle bin. */
   async unschedule(name: string, target: string): Promise<void> {
-    const state = await this.#context.cluster.state()
-    const { id } = findJobOwner(state, name)
-    const own = ownSchedules(state, id).find(one => one.target === target)
-    if (!own) {
+    const scheduleIn = (state: ClusterState) => {
+      const own = ownSchedules(state, findJobOwner(state, name).id).find(
+        one => one.target === target,
+      )
+      if (own) return own
       throw new ShoalError('not_found', `${name} has no backup schedule for ${target}`, {
         next: 'list the schedules: shoal schedule list',
       })
     }
-    await refuseUnrecordedEnd(state, own, () => this.#targets.open(target))
-    await this.#context.cluster.change(now => removalWrites(now, scheduleKey(own)))
+    const state = await this.#context.cluster.state()
+    await refuseUnrecordedEnd(state, scheduleIn(state), () => this.#targets.open(target))
+    await this.#context.cluster.change(now => removalWrites(now, scheduleKey(scheduleIn(now))))
   }
 
   async status(): Promise<{

@@ -151,15 +151,7 @@ export class Mirrors {
    * @throws ShoalError `conflict` on a secondary, or while it is paused.
    */
   async sync(name: string): Promise<MirrorView> {
-    return this.#apply(name, mirror => {
-      if (mirror.state.role === 'secondary') {
-        throw new ShoalError('conflict', `this is the secondary of mirror ${name}`, {
-          next: `run the command at cluster ${mirror.partner_name}`,
-        })
-      }
-      refusePaused(mirror)
-      return { step: 'request' }
-    })
+    return this.#apply(name, pointRequest)
   }
 
   /**
@@ -168,18 +160,17 @@ export class Mirrors {
    * @throws ShoalError `conflict` unless this side is the only primary.
    */
   async restartPoint(name: string): Promise<MirrorView> {
-    await this.#apply(name, mirror => {
+    return this.#apply(name, mirror => {
       const { role, current, is_diverged } = mirror.state
       if (role === 'demoting') {
         throw new ShoalError('conflict', `mirror ${name} is sending its last point`, {
           next: `to write to its volumes again: shoal mirror promote ${name} --force`,
         })
       }
-      refusePaused(mirror)
+      const request = pointRequest(mirror)
       const isSending = role === 'primary' && current && !is_diverged
-      return isSending ? { step: 'abandon', drops_base: false } : null
+      return isSending ? [{ step: 'abandon', drops_base: false }, request] : request
     })
-    return this.sync(name)
   }
 
   /**
@@ -262,12 +253,11 @@ export class Mirrors {
 
   async #apply(
     name: string,
-    decide: (mirror: MirrorRecord, state: ClusterState) => MirrorStep | null,
+    decide: (mirror: MirrorRecord, state: ClusterState) => MirrorStep | MirrorStep[] | null,
   ): Promise<MirrorView> {
     await this.#context.cluster.change(async () => {
       const { state, mirror } = await this.#find(name)
-      const step = decide(mirror, state)
-      return step ? stepOf(mirror, step) : []
+      return [decide(mirror, state) ?? []].flat().map(step => stepOf(mirror, step))
     })
     return this.show(name)
   }
@@ -280,6 +270,16 @@ export class Mirrors {
       next: 'list the mirrors: shoal mirror list',
     })
   }
+}
+
+function pointRequest(mirror: MirrorRecord): MirrorStep {
+  if (mirror.state.role === 'secondary') {
+    throw new ShoalError('conflict', `this is the secondary of mirror ${mirror.name}`, {
+      next: `run the command at cluster ${mirror.partner_name}`,
+    })
+  }
+  refusePaused(mirror)
+  return { step: 'request' }
 }
 
 function refusePaused({ name, settings }: MirrorRecord): void {

@@ -83,20 +83,10 @@ export async function createTarget(cluster: ClusterPort, request: NewTarget): Pr
       next: `export a clone of it: shoal volume clone ${request.volume} NAME`,
     })
   }
-  const state = await cluster.state()
-  const volume = findVolume(state, request.volume)
-  const access = accessOf(state, request)
-  const named = request.peers.map(name => gatewayNamed(state, name))
-  const existing = targetOf(state, volume.id)
-  if (existing) requireSame(existing, request, access, named)
-  else {
-    refuseUnfinishedMove(volume)
-    refuseIfAttached(state, volume)
-    const name = request.target?.toLowerCase() ?? defaultName(state, volume)
-    const peers = named.length > 0 ? named : chooseGateways(state)
-    const claim = { kind: 'iscsi', name, owner: volume.id } as const
+  const planned = planTarget(await cluster.state(), request)
+  if (planned) {
+    const { volume, access, claim } = planned
     if (!request.reuse_name) {
-      refuseIfHeld(state, claim)
       const flags = {
         iscsi: true,
         host: request.hosts,
@@ -104,24 +94,38 @@ export async function createTarget(cluster: ClusterPort, request: NewTarget): Pr
         peer: request.peers,
         target: request.target,
       }
-      await refuseIfAwaited(cluster, volume, { address: name, flags })
+      await refuseIfAwaited(cluster, volume, { address: claim.name, flags })
       await new OpenLogins(cluster).refuse(volume, writersOf(access))
     }
-    const commands: Command[] = [{ type: 'create_target', volume: volume.id, name, peers, access }]
-    if (request.enabled === false) {
-      await noteDisabledTarget(cluster, volume.id)
-      const unchanged = { add_peers: [], remove_peers: [], grant: [], revoke: [] }
-      commands.push({ type: 'update_target', volume: volume.id, ...unchanged, is_enabled: false })
-    }
-    await cluster.change(now => {
-      refuseIfAttached(now, findVolume(now, request.volume))
-      accessOf(now, request)
-      if (!request.reuse_name) refuseIfHeld(now, claim)
-      return commands
-    })
+    if (request.enabled === false) await noteDisabledTarget(cluster, volume.id)
+    await cluster.change(now => planTarget(now, request)?.commands ?? [])
     if (request.reuse_name) await reuseName(cluster, claim)
   }
   return untilServed(cluster, request.volume)
+}
+
+/** Returns what creates the target, or null if it exists with the requested settings. */
+function planTarget(state: ClusterState, request: NewTarget) {
+  const volume = findVolume(state, request.volume)
+  const access = accessOf(state, request)
+  const named = request.peers.map(name => gatewayNamed(state, name))
+  const existing = targetOf(state, volume.id)
+  if (existing) {
+    requireSame(existing, request, access, named)
+    return null
+  }
+  refuseUnfinishedMove(volume)
+  refuseIfAttached(state, volume)
+  const name = request.target?.toLowerCase() ?? defaultName(state, volume)
+  const peers = named.length > 0 ? named : chooseGateways(state)
+  const claim = { kind: 'iscsi', name, owner: volume.id } as const
+  if (!request.reuse_name) refuseIfHeld(state, claim)
+  const commands: Command[] = [{ type: 'create_target', volume: volume.id, name, peers, access }]
+  if (request.enabled === false) {
+    const unchanged = { add_peers: [], remove_peers: [], grant: [], revoke: [] }
+    commands.push({ type: 'update_target', volume: volume.id, ...unchanged, is_enabled: false })
+  }
+  return { volume, access, claim, commands }
 }
 
 /**
