@@ -205,13 +205,13 @@ async function planOf(attempt: Attempt, decide: Writes | Decide<Writes | Decisio
   }
 }
 
-/** Joins neighbouring writes of documents into one command. */
+/** Joins neighbouring writes of documents into one command, and unpacks batches, which cannot be nested. */
 function commandsOf(writes: Write[]): Command[] {
   const commands: Command[] = []
   let documents: DocumentWrite[] | undefined
   for (const write of writes) {
     if ('type' in write) {
-      commands.push(write)
+      commands.push(...(write.type === 'batch' ? write.commands : [write]))
       documents = undefined
     } else if (documents) documents.push(write)
     else {

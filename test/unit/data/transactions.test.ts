@@ -37,6 +37,15 @@ async function runsOf(read: (state: ClusterState) => unknown, other: Command): P
   return runs
 }
 
+test('a transaction that has read the state can write a batch', async () => {
+  const { cluster, data } = peers[0]!
+  await cluster.change(state => {
+    const writes = [notes.write(state, 'a', 1)]
+    return { type: 'batch', commands: [{ type: 'write_documents', writes }] }
+  })
+  assert.equal([...notes.all(data.state!).values()], [1])
+})
+
 test('a transaction runs again only if something that it has read has changed', async () => {
   let weight = 1
   const weigh = (volume: number) =>
