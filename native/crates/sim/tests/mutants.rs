@@ -120,7 +120,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     // These need encrypted volumes.
     (Mutant::PatchOnCiphertext, "keys", 0),
     (Mutant::AncestorKeyIgnored, "keys", 35),
-    (Mutant::SnapshotWithoutReservation, "thick", 6),
+    (Mutant::SnapshotWithoutReservation, "thick", 11),
     (Mutant::ReservationAfterView, "options", 0),
     (Mutant::SchedulerReorders, "options", 11),
     // These need a trial of path faults.

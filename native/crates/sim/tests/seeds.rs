@@ -85,6 +85,8 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
         "splits,calm,liveness,paths,audits,lifecycle,aimed-losses,cache,passing-faults,partial-passes,store-upgrade,restricted",
         9_340_756,
     ),
+    // The simulator started more audits than a member accepts, and an erased shard stayed unread.
+    ("erasure,liveness,audits,double-faults", 139_059),
 ];
 
 /// Returns the `fixed` seeds. The full run adds `count` seeds that no other version has tested, and

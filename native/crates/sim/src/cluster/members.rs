@@ -13,6 +13,9 @@ use crate::context::{Context, Event, Requester, ToCluster};
 /// A store with more free blocks than this has no reason to refuse any request of the simulator.
 const FULL_BLOCKS_MAX: u32 = 256;
 
+/// The time after which an audit is offered to a busy member again.
+const AUDIT_RETRY_US: u64 = 10_000;
+
 impl SimCluster {
     /// Resets the volatile state of a disk before its member starts.
     pub fn reset_disk(&mut self, id: DiskId, cx: &mut Context) {
@@ -91,6 +94,12 @@ impl SimCluster {
     ) {
         if let Some(wait) = cx.remaining_pause_us(cx.plan.peer_of(id)) {
             return cx.defer(wait, Event::MemberInput { disk: id, boot_id, event });
+        }
+        // A busy member skips an audit. So the audit of an erased chunk waits, as a real scrub's does.
+        let must_start =
+            self.checks.audits.has_erased_chunk && matches!(event, MemberEvent::Audit { .. });
+        if must_start && cx.disks[&id].member.as_ref().is_some_and(|member| !member.can_audit()) {
+            return cx.defer(AUDIT_RETRY_US, Event::MemberInput { disk: id, boot_id, event });
         }
         if cx.disk(id).boot_id == boot_id {
             self.member_event(id, event, cx);
