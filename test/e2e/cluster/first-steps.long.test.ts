@@ -16,7 +16,9 @@ import { until } from '../../helpers/until.ts'
 
 const test = suite('the first steps of the guide')
 const home = mkdtempSync(join(tmpdir(), 'shoal-'))
-const installation = readFileSync(join(packageRoot, 'docs/operating/install.md'), 'utf8')
+const installation = ['install', 'policies']
+  .map(page => readFileSync(join(packageRoot, `docs/operating/${page}.md`), 'utf8'))
+  .join('\n')
 /** The working directory and the exported variables, which pass from one command to the next. */
 const session = join(home, 'session')
 writeFileSync(session, `cd ${packageRoot}`)
