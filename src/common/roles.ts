@@ -26,6 +26,8 @@ export interface Caller {
   role: Role
   /** The start of the names of the volumes to which the token is limited; null if it is not. */
   prefix: string | null
+  /** The ID of the project to which that prefix belongs, which no later project has. */
+  project?: number | undefined
   /** The name of the peer that forwarded the request, or null if it arrived directly. */
   via: string | null
 }

@@ -71,6 +71,7 @@ function describe(request: FastifyRequest): Omit<AuditedRequest, 'key'> {
     input: describeInput(request),
     ...(caller?.ancestor && { account: `token ${caller.ancestor}` }),
     prefix: caller?.prefix ?? null,
+    project: caller?.project,
   }
 }
 

@@ -10,7 +10,7 @@ import { Ranges, TargetSchema, VerifySchema } from '../../services/protection/ba
 import { groupVolumesMax } from '../../state/schedules/records.ts'
 import { jobScopeOf, withTenantRoom } from '../access/project-scope.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
-import { ownedBy, requireInScope } from '../access/scope.ts'
+import { requireInScope } from '../access/scope.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
 import { Certificates, Interval, jobFields, Rate } from './mirrors.ts'
@@ -297,7 +297,7 @@ export const backupRoutes = {
         query.volume ?? null,
         caller.prefix,
       )
-      const all = ownedBy(caller, stored).filter(one => !query.kept || !one.expired)
+      const all = stored.filter(one => !query.kept || !one.expired)
       // The newest backup of every volume comes first.
       const volumes = [...Map.groupBy(all, one => one.volume).values()]
       const ranks = new Map(volumes.flatMap(own => own.map((one, at) => [one, own.length - at])))
@@ -580,12 +580,10 @@ export const backupRoutes = {
     },
     async ({ services, body, caller }) => {
       if (body.with_settings) requireRole(caller, 'admin', 'restoring settings and schedules')
-      // The backup may be filed under a former name of the volume, in another project.
-      const checkSource = (volume: string) => requireInScope(caller, [volume])
       const isInPlace = (body.rollback || isSnapshotName(body.name)) && !body.dry_run
       const existing = isInPlace ? [body.name.split('@')[0]!] : []
       return withTenantRoom({ services, caller }, existing, () =>
-        services.sites.backups.restore({ ...body, prefix: caller.prefix }, checkSource),
+        services.sites.backups.restore({ ...body, prefix: caller.prefix }),
       )
     },
   ),

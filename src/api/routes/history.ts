@@ -40,7 +40,8 @@ export const historyRoutes = {
       reply: Type.Array(EntrySchema),
     },
     async ({ services, caller, query: { input_length = Infinity, ...query } }) => {
-      const entries = await services.history.list({ limit: 100, ...query, prefix: caller.prefix })
+      const { prefix, project } = caller
+      const entries = await services.history.list({ limit: 100, ...query, prefix, project })
       const cut = (text: string) =>
         text.length > input_length ? `${text.slice(0, input_length)}…` : text
       return entries.map(entry => ({ ...entry, input: cut(entry.input) }))

@@ -68,6 +68,9 @@ export const projectRoutes = {
       body: Type.Object({
         name: Name,
         prefix: OrNull(Type.String({ description: 'default: the name and a hyphen' })),
+        adopt: Type.Optional(
+          Type.Boolean({ description: 'take over what a deleted project has left behind' }),
+        ),
         ...Type.Partial(Limits).properties,
       }),
       reply: ProjectSchema,

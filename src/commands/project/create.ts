@@ -24,6 +24,10 @@ export default class ProjectCreate extends ShoalCommand {
       description: 'text with which the names of its volumes begin (default: NAME-)',
       helpValue: 'TEXT',
     }),
+    adopt: Flags.boolean({
+      description:
+        'take over the volumes, hosts and sign-in groups that a deleted project has left',
+    }),
     ...projectFlags,
   }
 
@@ -36,7 +40,7 @@ export default class ProjectCreate extends ShoalCommand {
       what: `project ${name}`,
       find: () => named(api.call('project.list'), name),
       wanted,
-      create: () => api.call('project.create', { body: { name, ...wanted } }),
+      create: () => api.call('project.create', { body: { name, adopt: flags.adopt, ...wanted } }),
     })
     this.print(flags.json, project, () => formatProject(project))
     if (flags.json || !project.changed) return

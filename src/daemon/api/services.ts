@@ -231,7 +231,7 @@ async function readEvents(cluster: ClusterPort, { after, limit, prefix }: EventQ
 }
 
 /** Creates the services that measure and limit the space of snapshots, and the one that they restrict. */
-function spaceServices({ cluster, clock, peer }: ServicesInit, capacity: Capacity) {
+function spaceServices({ cluster, clock, peer, config }: ServicesInit, capacity: Capacity) {
   const readFreeSpace: ReadFreeSpace = state => capacity.freeSpace(state)
   const spaceLimits = new SpaceLimiter(cluster, readFreeSpace)
   const snapshots = new Snapshots(cluster, {
@@ -247,7 +247,11 @@ function spaceServices({ cluster, clock, peer }: ServicesInit, capacity: Capacit
   })
   const spaceWatch = new SpaceWatch(cluster, clock, readFreeSpace)
   const projectMeter = new ProjectMeter(cluster, spaceWatch)
-  return { snapshots, spaceWatch, projects: new Projects(cluster), projectMeter }
+  const groupsOf = (project: string) =>
+    [...(config['oidc.groups'] ?? [])].flatMap(([name, one]) =>
+      one.project === project ? name : [],
+    )
+  return { snapshots, spaceWatch, projects: new Projects(cluster, groupsOf), projectMeter }
 }
 
 function transferServices(

@@ -1,7 +1,6 @@
 // Names the subjects of events. The state machine records peers and volumes by ID, whereas the
 // operator knows them by name. It also selects the events that a tenant may read.
 import type { ClusterState, EventRecord } from '../../data/state.ts'
-import { projects } from '../../state/documents/projects.ts'
 
 /** Returns `events` with subjects such as `volume db0`. One that no longer exists keeps its ID. */
 export function withNamedSubjects(state: ClusterState, events: EventRecord[]): EventRecord[] {
@@ -14,14 +13,10 @@ export function withNamedSubjects(state: ClusterState, events: EventRecord[]): E
   })
 }
 
-/** Returns the events about the volumes and the projects whose names begin with `prefix`. */
+/** Returns the events about the volumes whose names begin with `prefix`. */
 export function eventsWithin(prefix: string, state: ClusterState): EventRecord[] {
   const volumes = state.volumes.filter(one => one.name.startsWith(prefix))
-  const own = [...projects.all(state).values()].filter(one => one.prefix.startsWith(prefix))
-  const subjects = new Set([
-    ...volumes.map(one => `volume ${one.id}`),
-    ...own.map(one => `project ${one.name}`),
-  ])
+  const subjects = new Set(volumes.map(one => `volume ${one.id}`))
   // A message without the prefix is from the time before its volume was renamed into the project.
   return state.events.filter(one => subjects.has(one.subject) && one.message.includes(prefix))
 }

@@ -14,6 +14,8 @@ import type { HistoryEntry } from '../../data/protocol.ts'
 export interface AuditedRequest extends Omit<RequestReport, 'peer' | 'outcome' | 'error'> {
   /** The prefix to which the caller's token is limited, if any. */
   prefix?: string | null
+  /** The ID of the project of that prefix. */
+  project?: number | undefined
 }
 
 /** An entry of `shoal history`. */
@@ -35,6 +37,8 @@ export interface HistoryQuery {
   match?: string
   /** Selects the requests of the tokens that are limited to this prefix, or to a longer one. */
   prefix?: string | null
+  /** With a `prefix`, the ID of the project in which those tokens must have been. */
+  project?: number | undefined
 }
 
 /** The longest text in a history entry that the cluster state accepts, in bytes. */
@@ -47,10 +51,10 @@ const inputBytesMax = 65_536
  */
 const refusalBytesMax = 4_096
 /**
- * Matches the prefix of a token at the start of a history entry's input. A report has no field for
- * that prefix, so it precedes the input, which is otherwise JSON.
+ * Matches the prefix of a token and the ID of its project at the start of a history entry's input. A
+ * report has no field for those, so they precede the input, which is otherwise JSON.
  */
-const prefixMark = /^in (\S+): /
+const prefixMark = /^in ([^\s#]+)(?:#(\d+))?: /
 const batchReportsMax = 64
 /**
  * The pause between two batches of entries, which bounds the load that a flood of requests puts on
@@ -160,7 +164,8 @@ export class History {
 
   #reportOf(request: AuditedRequest, outcome: RequestOutcome, error: string): RequestReport {
     const bytesMax = outcome === 'refused' ? refusalBytesMax : inputBytesMax
-    const marked = request.prefix ? `in ${request.prefix}: ${request.input}` : request.input
+    const { prefix, project, input } = request
+    const marked = prefix ? `in ${prefix}${project ? `#${project}` : ''}: ${input}` : input
     return {
       key: request.key,
       peer: printable(this.#peerName, textBytesMax),
@@ -234,8 +239,9 @@ function printable(text: string, bytesMax: number): string {
 
 function isSelected({ time_ms, request }: HistoryEntry, query: HistoryQuery): boolean {
   const { actor, origin, peer, operation, input, error, outcome } = request
-  const { match = '', since_ms = 0, prefix } = query
-  if (prefix && !prefixMark.exec(input)?.[1]?.startsWith(prefix)) return false
+  const { match = '', since_ms = 0, prefix, project } = query
+  const [, marked, projectId] = prefixMark.exec(input) ?? []
+  if (prefix && !(marked?.startsWith(prefix) && projectId === project?.toString())) return false
   const isMatch = [actor, origin, peer, operation, input, error].some(one => one.includes(match))
   return isMatch && time_ms >= since_ms && (query.outcome ?? outcome) === outcome
 }

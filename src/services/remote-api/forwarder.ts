@@ -71,8 +71,8 @@ export class Forwarder {
     if (!identity || !endpoint) throw notServing(name)
     const socket = await connectToAny(name, endpoint.request)
     const { method, url: path, body, caller, signal } = forwarded
-    const { token, role, user, prefix, tokenHash, ancestor } = caller
-    const fields = [token, role, user, prefix, tokenHash, ancestor]
+    const { token, role, user, prefix, tokenHash, ancestor, project } = caller
+    const fields = [token, role, user, prefix, tokenHash, ancestor, project]
     const claim = Buffer.from(JSON.stringify(fields)).toString('base64url')
     const signature = Buffer.from(signerOf(identity.seed)(signedBytes(socket, claim)))
     const authorization = `Peer ${this.#self.id()}.${claim}.${signature.toString('base64url')}`
@@ -105,10 +105,11 @@ export class Forwarder {
         next: 'send it through a peer that has not been removed: shoal peer list',
       })
     }
-    const [token, role, user, prefix, tokenHash, ancestor] = JSON.parse(
+    const [token, role, user, prefix, tokenHash, ancestor, project] = JSON.parse(
       Buffer.from(claim, 'base64url').toString(),
     )
-    return { token, tokenHash, ancestor, user, role, prefix, via: sender.name }
+    const caller = { token, tokenHash, ancestor, user, role, prefix, via: sender.name }
+    return { ...caller, ...(project && { project }) }
   }
 }
 

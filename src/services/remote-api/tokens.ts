@@ -13,6 +13,7 @@ import type { ApiTokenRecord, ClusterState } from '../../data/state.ts'
 import { findProject, projectLookup } from '../../state/documents/projects.ts'
 import { creatorOf, lastUseMs } from '../../state/documents/token-uses.ts'
 import { refuseIfUnscheduling } from '../../state/schedules/tenant-volumes.ts'
+import { refuseLeftovers } from '../cluster/projects/leftovers.ts'
 import type { tokenFields } from './schemas.ts'
 import { TokenUseLog } from './token-use-log.ts'
 
@@ -57,6 +58,7 @@ export class ApiTokens {
         })
       }
       refuseIfUnscheduling(state, { role, scope })
+      if (scope && !projectLookup(state)(scope.prefix)) refuseLeftovers(state, scope.prefix)
       const token = `shoal_${systemRandom.hex(secretBytes)}`
       const hash = hashOf(token)
       const lifetime = await this.#lifetimeOf(ttlMs, creator)
@@ -143,6 +145,7 @@ export class ApiTokens {
       user: null,
       role: record.role,
       prefix: record.scope?.prefix ?? null,
+      project: (record.scope && projectLookup(state)(record.scope.prefix)?.id) ?? undefined,
       via: null,
     }
   }

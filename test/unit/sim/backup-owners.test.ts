@@ -65,6 +65,42 @@ test('backups follow a volume out of its project, and name it wherever they are 
     assert.equal((await stage.require(cluster, 'backup.delete', { body })).owners, ['kept'])
   }))
 
+test('a volume that is renamed into a project brings its backups, but not its former name', () =>
+  simulate(async site => {
+    const { stage, cluster } = site
+    await site.setUp(null)
+    const token = await admit(site)
+    await backUp(site, 'secret')
+    await backUp(site, 'other')
+    const rename = { params: { name: 'secret' }, body: { name: 'shop-db' } }
+    await stage.require(cluster, 'volume.rename', rename)
+    assert.equal(await accessOf(site, token), [1, 'restored'])
+    const { reply } = await stage.call(cluster, 'backup.list', ofVault, token)
+    assert.not.match(JSON.stringify(reply), 'secret')
+  }))
+
+test('a renamed volume still lists its backups after one was restored under its former name', () =>
+  simulate(async site => {
+    const { stage, cluster, world } = site
+    await site.setUp(null)
+    await backUp(site, 'web')
+    await stage.require(cluster, 'volume.rename', {
+      params: { name: 'web' },
+      body: { name: 'kept' },
+    })
+    const body = { target: 'vault', volume: 'web', name: 'web' }
+    await stage.require(cluster, 'backup.restore', { body })
+    await world.settle()
+    await stage.require(cluster, 'backup.create', { body: { volume: 'web', target: 'vault' } })
+    await world.settle()
+    const ownersIn = async (volume: string) =>
+      (await stage.require(cluster, 'backup.list', { ...ofVault, query: { volume } })).map(
+        one => one.owner,
+      )
+    assert.equal(await ownersIn('kept'), ['kept'])
+    assert.equal(await ownersIn('web'), ['kept', 'web'])
+  }))
+
 test('a name does not stand for the backups of a renamed volume once another volume has it', () =>
   simulate(async site => {
     const { stage, cluster } = site

@@ -126,7 +126,7 @@ test("a tenant cannot restore what its volume held under another project's name"
   targets.open = async () => ({ catalog: async () => [former] }) as never
   const selector = { target: 't', volume: 'lab-a', snapshot: 's' }
   const body = { ...selector, name: 'lab-copy', policy: null, skip_damaged: false }
-  await failure(site.lab.call('backup.restore', { body }), 'denied')
+  await failure(site.lab.call('backup.restore', { body }), 'not_found')
   targets.open = open
 })
 
@@ -211,6 +211,14 @@ test('a tenant reads only its own history, whatever others put into their reques
   const own = await site.lab.call('history.list', { query: { limit: 1000 } })
   assert.equal([...new Set(own.map(one => one.actor))], ['token lab'])
   assert.match(own[0]!.input, /^{"name":"lab-a"/)
+
+  const params = { name: 'lab' }
+  await site.api.call('token.revoke', { params })
+  await site.api.call('project.delete', { params })
+  await site.api.call('project.create', { body: { ...params, prefix: null, adopt: true } })
+  const body = { ...params, role: 'viewer', project: 'lab', ttl_ms: 1e11 } as const
+  const successor = site.clientWith((await site.api.call('token.create', { body })).token)
+  assert.equal(await successor.call('history.list'), [])
 })
 
 test.run()

@@ -11,6 +11,7 @@ import {
   projects,
 } from '../../../state/documents/projects.ts'
 import { findPolicy, findSnapshot, findVolume } from '../../../state/lookups.ts'
+import { admitSuccessor, type GroupsOf, recordLeftovers } from './leftovers.ts'
 import { checkProjects } from './limits.ts'
 import {
   accountOf,
@@ -61,9 +62,11 @@ const creations = new Collection<number>('project-creations')
 /** The project service. */
 export class Projects {
   readonly #cluster: ClusterPort
+  readonly #groupsOf: GroupsOf
 
-  constructor(cluster: ClusterPort) {
+  constructor(cluster: ClusterPort, groupsOf: GroupsOf = () => []) {
     this.#cluster = cluster
+    this.#groupsOf = groupsOf
   }
 
   /** Lists the projects by name. With a `prefix`, only those that can have volumes named like that. */
@@ -73,12 +76,13 @@ export class Projects {
 
   /**
    * Creates a project, to which the existing volumes with its prefix belong at once.
-   * @throws ShoalError `exists` if the name is taken; `conflict` if the prefix overlaps another.
+   * @throws ShoalError `exists` if the name is taken; `conflict` if the prefix overlaps another, or if the
+   *   project would get what a deleted one has left, unless it is to `adopt` that.
    */
   async create(
     name: string,
     prefix: string | null,
-    limits: Partial<NamedLimits>,
+    { adopt = false, ...limits }: Partial<NamedLimits> & { adopt?: boolean },
   ): Promise<ProjectView> {
     const identity = {
       name: checkName('project', name),
@@ -90,6 +94,7 @@ export class Projects {
       const writes = [
         projects.write(state, name, { ...identity, id, ...defaults, ...withIds(state, limits) }),
         creations.write(state, 'all', id),
+        ...admitSuccessor(state, identity, { adopts: adopt, groupsOf: this.#groupsOf }),
       ]
       return { writes, reply: ({ state }) => viewOf(state, findProject(state, name)) }
     })
@@ -107,13 +112,22 @@ export class Projects {
   }
 
   /**
-   * Deletes a project, and keeps its volumes.
-   * @throws ShoalError `not_found`; `busy` while a token, a grant or a schedule refers to it.
+   * Deletes a project, and keeps its volumes. Its expired tokens are revoked, because a renewal would
+   * give them the next project with this prefix.
+   * @throws ShoalError `not_found`; `busy` while a valid token, a grant or a schedule refers to it.
    */
   async delete(name: string): Promise<void> {
     await this.#cluster.change(state => {
-      findProject(state, name)
-      return [projects.write(state, name, undefined), projectSpaces.write(state, name, undefined)]
+      const project = findProject(state, name)
+      const expired = state.api_tokens.filter(
+        one => one.scope?.prefix.startsWith(project.prefix) && one.expires_ms <= state.time_ms,
+      )
+      return [
+        ...expired.map(one => ({ type: 'revoke_api_token', name: one.name }) as const),
+        projects.write(state, name, undefined),
+        projectSpaces.write(state, name, undefined),
+        ...recordLeftovers(state, project, this.#groupsOf),
+      ]
     })
   }
 

@@ -35,7 +35,7 @@ import { refuseExported, refuseInUse, refuseKept } from './deletion-guards.ts'
 import { refuseUnrecordedEnd, schedulesIn } from './expiry.ts'
 import { FindingLog } from './findings.ts'
 import { withGroupStates } from './groups.ts'
-import { backupsBeforeRenames, FormerChains, formerBackups, writtenBackups } from './history.ts'
+import { backupsBeforeRenames, backupsTakenOf, FormerChains, writtenBackups } from './history.ts'
 import { planInPlace } from './in-place.ts'
 import { type JobScope, requireRestoresIn } from './job-scope.ts'
 import {
@@ -390,7 +390,10 @@ export class Backups {
     return all.flatMap((entry, at) => {
       if (!readable.has(entry)) return []
       const { manifest, doubt, isIntact, isPinned, verifiedMs, restoredMs } = entry
-      const id = idOf(entry)
+      const owner = owners.volumeOf(entry)?.name ?? null
+      // The token of a project knows a volume that was renamed into it only by its present name.
+      const isForeign = !entry.volume.startsWith(prefix ?? '')
+      const id = { ...idOf(entry), ...(isForeign && { volume: owner! }) }
       return {
         name: fullName(target, id),
         target,
@@ -409,8 +412,8 @@ export class Backups {
         volume_id: manifest?.volume_id ?? null,
         snapshot_id: manifest?.snapshot_id ?? null,
         lineage: entry.lineage,
-        owner: owners.volumeOf(entry)?.name ?? null,
-        project: manifest?.project?.name ?? null,
+        owner: owner?.startsWith(prefix ?? '') ? owner : null,
+        project: (!isForeign && manifest?.project?.name) || null,
         pinned: isPinned,
         expired: expired.has(entry),
         locked_until: isoTime(lockEnds[at]!),
@@ -528,17 +531,16 @@ export class Backups {
 
   /**
    * Starts a restore. Its volume, whether new or existing, cannot be used until that is complete.
-   * `checkSource` may refuse the name under which the chosen backup is filed.
    * @throws ShoalError `exists`; `would_lose_data` if objects are missing or a test restore has found wrong
    *   content, unless damage is to be skipped; `no_space`;
    *   `conflict` if no backup is named, and the newest may be that of an unrelated volume;
    *   `refused` if the volume is to be encrypted, and the cluster has no key; the errors of `planInPlace`.
    */
-  async restore(wanted: NewRestore, checkSource?: (volume: string) => void): Promise<RestoreView> {
+  async restore(wanted: NewRestore): Promise<RestoreView> {
     const { target, skip_damaged } = wanted
     const state = await this.#context.cluster.state()
     const isInPlace = checkDestination(state, wanted)
-    const { archive, id, warning } = await this.choose(wanted, checkSource)
+    const { archive, id, warning } = await this.choose(wanted)
     if (wanted.rollback && wanted.snapshot === null && wanted.name === wanted.volume)
       refuseOfRenamed(state, wanted, [id])
     const chain = await archive.chain(id)
@@ -556,17 +558,14 @@ export class Backups {
   }
 
   /**
-   * Finds the backup to read, with what the operator should know about that choice. `checkSource` is as for
-   * `restore`.
+   * Finds the backup to read, with what the operator should know about that choice.
    * @throws ShoalError `conflict` if no backup is named, and the newest may be that of an unrelated volume.
    */
   async choose(
     selector: BackupSelector,
-    checkSource?: (volume: string) => void,
   ): Promise<{ archive: Archive; id: Entry; warning: string | undefined }> {
     const { cluster_id } = await this.#context.cluster.state()
     const { archive, all, id } = await this.#find(selector)
-    checkSource?.(id.volume)
     if (selector.snapshot === null) refuseUncertainNewest(selector, all, cluster_id)
     return { archive, id, warning: warningAbout(selector, all, id, archive.objects.signer.hasKey) }
   }
@@ -686,7 +685,7 @@ export class Backups {
   async #formerOf(archive: Archive, name: string): Promise<Entry[]> {
     const state = await this.#context.cluster.state()
     const volume = volumeNamed(state, name)
-    return volume ? formerBackups(state, archive, volume) : []
+    return volume ? backupsTakenOf(state, archive, volume) : []
   }
 
   async #viewOf(volume: number, target: string): Promise<BackupJobView> {

@@ -56,6 +56,19 @@ export function formerBackups(
 }
 
 /**
+ * Like `formerBackups`, for a reader. It includes the backups that a volume which was restored from them
+ * has taken over, because they are still backups of this volume.
+ */
+export function backupsTakenOf(
+  state: ClusterState,
+  archive: Archive,
+  volume: VolumeRecord,
+): Promise<Entry[]> {
+  const names = formerNamesOf(state, volume.id, volume.name)
+  return backupsUnder(state, archive, names, originOfVolume(state, volume), true)
+}
+
+/**
  * Returns the backups of the history of `origin` under names that its volume no longer has. They belong
  * to the present volume of such a name if that continues the same history, and never to another
  * existing volume.
@@ -65,6 +78,7 @@ export async function backupsUnder(
   archive: Archive,
   names: readonly string[],
   origin: Origin,
+  withTakenOver = false,
 ): Promise<Entry[]> {
   const isOfOther = ({ manifest }: Entry) =>
     manifest!.volume_id !== origin.volume_id && volumeWithId(state, manifest!.volume_id ?? 0)
@@ -72,7 +86,7 @@ export async function backupsUnder(
     isConfirmed(one) && isSameHistory(originOfBackup(one), origin) && !isOfOther(one)
   const found: Entry[] = []
   for (const name of names) {
-    const holder = volumeNamed(state, name)
+    const holder = withTakenOver ? undefined : volumeNamed(state, name)
     const heir = holder && holder.id !== origin.volume_id && originOfVolume(state, holder)
     const all = await writtenUnder(state, archive, name)
     const isTakenOver = (one: Entry) => heir && isSameHistory(originOfBackup(one), heir)

@@ -38,11 +38,16 @@ export class Owners {
   /** Returns the backups that a token with this prefix may read. Null stands for any other caller. */
   readableWith(prefix: string | null, backups: Entry[]): Entry[] {
     if (prefix === null) return backups
-    const project = projectLookup(this.#state)(prefix)
+    const projectOf = projectLookup(this.#state)
+    const project = projectOf(prefix)
     const isWithin = (volume: VolumeRecord) => volume.name.startsWith(prefix)
     return backups.filter(backup => {
       const original = this.#original(backup)
-      if (original) return isWithin(original)
+      const isFiledWithin = backup.volume.startsWith(prefix)
+      // A volume that is renamed into the project brings its backups, but not another project's data.
+      const wasInProject = backup.manifest?.project ?? projectOf(backup.volume)
+      if (original) return isWithin(original) && (isFiledWithin || !wasInProject)
+      if (!isFiledWithin) return false
       // A project from before release 3.0 has no ID, and neither have its earlier backups.
       const isSameProject =
         project?.id === undefined ||
