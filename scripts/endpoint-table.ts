@@ -3,6 +3,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { routes } from '../src/api/contract.ts'
+import { openApiDocument } from '../src/api/openapi/document.ts'
 import { createServer } from '../src/api/server.ts'
 import type { Services } from '../src/api/services.ts'
 import { programVersion } from '../src/common/version.ts'
@@ -23,12 +24,12 @@ export function renderEndpointTable(): string {
 /** The absolute path of the committed OpenAPI document. */
 export const openApiPath = join(import.meta.dirname, '../docs/openapi.json')
 
-/** Returns the document that GET /v1/openapi.json serves. */
-export async function renderOpenApi(): Promise<string> {
+/** Returns the document that GET /v1/openapi.json serves, or with `isComplete` that of `?all=true`. */
+export async function renderOpenApi(isComplete = false): Promise<string> {
   // No request is handled, so no service is called.
   const app = await createServer({} as Services, programVersion())
   await app.ready()
-  return `${JSON.stringify(app.swagger(), null, 2)}\n`
+  return `${JSON.stringify(openApiDocument(app, isComplete), null, 2)}\n`
 }
 
 if (process.argv[1] === import.meta.filename) {

@@ -42,6 +42,8 @@ interface RawReply {
 
 /** A client for the API of one daemon. */
 export class ApiClient {
+  /** Is called when a request has changed something. */
+  onChange: (() => void) | undefined
   readonly #server: Server
   #peer: string | undefined
   readonly #timeoutMs: number | undefined
@@ -86,6 +88,7 @@ export class ApiClient {
     const client = new ApiClient(this.#server, this.#timeoutMs, this.#readTimeoutMs)
     client.#peer = name
     client.#shown = this.#shown
+    client.onChange = this.onChange
     return client
   }
 
@@ -127,7 +130,12 @@ export class ApiClient {
       if (error.data?.unknown_route) await this.checkVersion()
       throw error
     }
-    return (reply.body === '' ? null : JSON.parse(reply.body)) as Contract[K]['reply']
+    const result = reply.body === '' ? null : JSON.parse(reply.body)
+    const marked = [result].flat().filter(one => typeof one?.changed === 'boolean')
+    if (marked.some(one => one.changed)) this.onChange?.()
+    // The field describes this request, so a copy or a printout of the object must not have it.
+    for (const one of marked) Object.defineProperty(one, 'changed', { enumerable: false })
+    return result
   }
 
   /** @throws ShoalError `unsupported` if the daemon is older than this program, or like `call`. */

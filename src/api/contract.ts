@@ -38,6 +38,7 @@ import { scheduleRoutes } from './routes/schedules.ts'
 import { scrubRoutes } from './routes/scrubs.ts'
 import { shareRoutes } from './routes/shares.ts'
 import { signInRoutes } from './routes/sign-in.ts'
+import { singleObjectRoutes } from './routes/single-objects.ts'
 import { snapshotRoutes } from './routes/snapshots.ts'
 import { statsRoutes } from './routes/stats.ts'
 import { statusRoutes } from './routes/status.ts'
@@ -96,6 +97,7 @@ export const routes = {
   ...authorityRoutes,
   ...signInRoutes,
   ...historyRoutes,
+  ...singleObjectRoutes,
 } satisfies Record<EndpointName, unknown>
 
 /** The `params`, `query`, `body` and `reply` types of each endpoint. */

@@ -24,6 +24,7 @@ import { coerce } from './coerce.ts'
 import { type Endpoint, keyHeader, parseEndpoint } from './endpoints.ts'
 import { RepeatedRequests } from './repeated-requests.ts'
 import { withBounds } from './request-bounds.ts'
+import { withChanged, withPages } from './route-forms.ts'
 import type { Services } from './services.ts'
 
 /** What a handler receives: the daemon's services and the validated request. */
@@ -52,7 +53,7 @@ export interface Route<P = unknown, Q = unknown, B = unknown, R = unknown> {
    * run.
    */
   onlyAdds?: boolean
-  /** Whether the change has already been made. Such a request returns null, and is not audited. */
+  /** Whether the change has already been made. Such a request is not audited. */
   isRepeated?: (input: RouteInput<P, Q, B>) => Promise<boolean>
   /**
    * The route decrypts credentials, so a peer that is no voter forwards it to one. With `no_witness` they
@@ -90,8 +91,8 @@ type In<S> = S extends TSchema ? Static<S> : Record<string, never>
 type Out<S> = S extends TSchema ? Static<S> : null
 
 /**
- * Creates a route and infers the handler's types from the schemas. A route without a reply schema
- * returns null.
+ * Creates a route and infers the handler's types from the schemas. The handler of a route without a reply
+ * schema returns null.
  */
 export function define<
   P extends TSchema | undefined = undefined,
@@ -149,7 +150,7 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
   const repeated = new RepeatedRequests(services.cluster)
   for (const [name, declared] of Object.entries(table) as [string, Route][]) {
     const { method, path } = parseEndpoint(declared.endpoint)
-    const route = method !== 'GET' && acceptsIfId(name) ? withIfId(declared) : declared
+    const route = servedForm(name, declared)
     const role = route.role ?? (method === 'GET' ? 'viewer' : 'admin')
     const isChange = method !== 'GET' && !route.isReadOnly
     app.route({
@@ -206,6 +207,13 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
       },
     })
   }
+}
+
+/** Returns a route with the parameters and fields that all routes of its kind have. */
+export function servedForm(name: string, route: Route): Route {
+  if (parseEndpoint(route.endpoint).method === 'GET') return withPages(route)
+  const guarded = acceptsIfId(name) ? withIfId(route) : route
+  return route.isReadOnly ? guarded : withChanged(guarded)
 }
 
 type AnyInput = RouteInput<unknown, unknown, unknown>
@@ -282,7 +290,7 @@ async function runChange(
     await input.services.tokens.requireValid(input.caller)
     await refuseChangeAtOldLevel(input.services.cluster, request.routeOptions.config.operation!)
   }
-  if (await route.isRepeated?.(input)) return null
+  if (await route.isRepeated?.(input)) return { changed: false }
   const isLoggedAhead = needsQuorum && !route.onlyAdds
   const key = request.headers[keyHeader]
   const { caller, params, query, body } = input

@@ -18,7 +18,7 @@ import { routes } from './contract.ts'
 import { eventStreamPath } from './endpoints.ts'
 import { streamEvents } from './event-stream.ts'
 import { compileSchemasLazily } from './lazy-schemas.ts'
-import { describeRoutes } from './openapi.ts'
+import { describeRoutes, openApiDocument } from './openapi/document.ts'
 import { type RouteTable, register } from './route.ts'
 import type { Services } from './services.ts'
 
@@ -86,7 +86,9 @@ function registerUntypedRoutes(app: FastifyInstance, services: Services): void {
   const probe = { ...hidden, config: { role: 'public' } } as const
   const config = { ...hidden.config, operation: eventStreamOperation }
   const stream = { config, schema: eventStreamSchema, exposeHeadRoute: false }
-  app.get('/v1/openapi.json', hidden, async () => app.swagger())
+  app.get('/v1/openapi.json', hidden, async ({ query }) =>
+    openApiDocument(app, (query as { all?: string }).all === 'true'),
+  )
   app.get(eventStreamPath, stream, (request, reply) => streamEvents(services, request, reply))
   app.get('/healthz', probe, async () => ({ status: 'ok' }))
   // It needs a token, because computing the status takes time and reveals failures.

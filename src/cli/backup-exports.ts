@@ -20,8 +20,9 @@ export class ExportedBackups {
   }
 
   /** Exports the backup `TARGET/VOLUME[@SNAPSHOT]`. */
-  create(name: string): Promise<Reply<'backup_export.create'>> {
-    return this.#api.call('backup_export.create', { body: parseBackupName(name) })
+  async create(name: string): Promise<Reply<'backup_export.create'>> {
+    const created = await this.#api.call('backup_export.create', { body: parseBackupName(name) })
+    return { ...created, changed: created.changed }
   }
 
   /**

@@ -1,6 +1,7 @@
 // The base classes and shared flags of the commands in src/commands. They provide the API client,
 // output helpers and the confirmation prompt.
 
+import { isDeepStrictEqual } from 'node:util'
 import { Command, Flags, type Interfaces } from '@oclif/core'
 import { ApiClient } from '../api/client.ts'
 import { ShownObjects } from '../api/shown-objects.ts'
@@ -8,7 +9,7 @@ import { ShoalError } from '../common/errors.ts'
 import { checkName } from '../common/names.ts'
 import { type ConfirmValues, confirm, mayPrompt } from './confirm.ts'
 import { type ListOptions, renderJson } from './format/output.ts'
-import { hasCode, meansAbsent, Observation } from './repeatable.ts'
+import { hasCode, meansAbsent } from './repeatable.ts'
 import { resolveServer, type ServerValues } from './server-address.ts'
 
 /** The `--json` flag, which every command accepts. */
@@ -123,7 +124,9 @@ export abstract class ShoalCommand extends PrintingCommand {
   protected readonly acceptsOlderDaemon: boolean = false
 
   #flags: RepeatValues = {}
-  #observation: Observation | undefined
+  /** Tells whether the command has changed anything. Absent unless its result reports that. */
+  #hasChanged: (() => Promise<boolean>) | undefined
+  #hasChangedCluster = false
   /** The objects that the command line and the prompts name. Absent unless a prompt is possible. */
   #shown: ShownObjects | undefined
   /** The JSON result of an observed command, which is printed when the command has ended. */
@@ -140,23 +143,30 @@ export abstract class ShoalCommand extends PrintingCommand {
     return parsed
   }
 
-  /**
-   * Adds `changed` to the result, by comparing what `read` returns now and after the command. It may
-   * throw `not_found` for an object that does not exist.
-   */
+  /** Adds `changed` to the result. It is true if the reply to any request of the command says so. */
+  protected reportChange(): void {
+    if (!this.#flags['dry-run']) this.#hasChanged = async () => this.#hasChangedCluster
+  }
+
+  /** Adds `changed` to the result of a change of this machine, by comparing `read` now and afterwards. */
   protected async observe(read: () => Promise<unknown>): Promise<void> {
-    if (!this.#flags['dry-run']) this.#observation = await Observation.begin(read)
+    const before = await read()
+    this.#hasChanged = () =>
+      read().then(
+        after => !isDeepStrictEqual(before, after),
+        () => true,
+      )
   }
 
   protected override print(isJson: boolean, value: unknown, text: () => string): void {
-    if (this.#observation && isJson) this.#result = value as object
+    if (this.#hasChanged && isJson) this.#result = value as object
     else super.print(isJson, value, text)
     if ((value as { changed?: unknown } | null)?.changed === false) this.note(unchangedNote)
   }
 
   protected override async finally(error: Error | undefined): Promise<void> {
-    if (!this.#observation || (error && !this.#result)) return
-    const changed = await this.#observation.hasChanged()
+    if (!this.#hasChanged || (error && !this.#result)) return
+    const changed = await this.#hasChanged()
     const mark = (one: object) => ({ ...one, changed })
     const result = this.#result
     if (result) super.print(true, Array.isArray(result) ? result.map(mark) : mark(result), () => '')
@@ -182,13 +192,16 @@ export abstract class ShoalCommand extends PrintingCommand {
       await this.run()
     } catch (thrown) {
       if (!meansAbsent(thrown)) throw thrown
-      this.#observation = undefined
+      this.#hasChanged = undefined
       this.print(flags.json === true, { changed: false }, () => thrown.message)
     }
   }
 
   protected client(flags: ClientValues): ApiClient {
     const api = this.#connect(flags).boundTo(this.#shown)
+    api.onChange = () => {
+      this.#hasChangedCluster = true
+    }
     return this.acceptsOlderDaemon ? api : api.refusingOlderDaemon()
   }
 

@@ -1,5 +1,5 @@
 // What lets a script run a command twice (docs/internals/commands.md): the flags
-// `--if-absent` and `--if-exists`, and the comparisons that decide whether a command changed anything.
+// `--if-absent` and `--if-exists`, and the comparison of an existing object with the requested one.
 import { isDeepStrictEqual } from 'node:util'
 import { Flags } from '@oclif/core'
 import { type ErrorCode, ShoalError } from '../common/errors.ts'
@@ -90,36 +90,4 @@ export function differentError(what: string, field: string): ShoalError {
 function isEqual(one: unknown, other: unknown): boolean {
   const sorted = (value: unknown) => (Array.isArray(value) ? value.toSorted() : value)
   return isDeepStrictEqual(sorted(one), sorted(other))
-}
-
-/** Finds out whether a command changed an object, by reading its settings before and after. */
-export class Observation {
-  readonly #read: () => Promise<unknown>
-  readonly #before: unknown
-
-  private constructor(read: () => Promise<unknown>, before: unknown) {
-    this.#read = read
-    this.#before = before
-  }
-
-  /** Reads the settings for the first time. @throws ShoalError `unreachable`. */
-  static async begin(read: () => Promise<unknown>): Promise<Observation> {
-    const before = await unlessAbsent(read()).catch(thrown => {
-      if (hasCode(thrown, 'unreachable')) throw thrown
-      // A token may be allowed to change what it cannot list. Other causes fail the command itself.
-      return Symbol('unknown')
-    })
-    return new Observation(read, before)
-  }
-
-  /**
-   * Returns whether the observed settings have changed. That is also true if the settings could not
-   * be read, because a change is then possible.
-   */
-  hasChanged(): Promise<boolean> {
-    return unlessAbsent(this.#read()).then(
-      after => !isDeepStrictEqual(this.#before, after),
-      () => true,
-    )
-  }
 }

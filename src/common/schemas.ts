@@ -1,7 +1,26 @@
 // The building blocks that the schemas of the views share with those of the requests.
 
-import { type TProperties, type TSchema, type TString, type TUnsafe, Type } from 'typebox'
+import {
+  type TObjectOptions,
+  type TProperties,
+  type TSchema,
+  type TString,
+  type TUnsafe,
+  Type,
+} from 'typebox'
 import { mapSettings, type SettingTable, type ValuesOf } from './settings/table.ts'
+
+/**
+ * Returns the schema of an object that has a name in the OpenAPI document, and thus a class in generated
+ * clients. Objects of one name may differ in their bounds, and in the fields that they add.
+ */
+export function Model<T extends TProperties>(
+  title: string,
+  properties: T,
+  options: TObjectOptions = {},
+) {
+  return Type.Object(properties, { ...options, title })
+}
 
 /** Extends `schema` to accept null. */
 export function Nullable<T extends TSchema>(schema: T) {
@@ -18,14 +37,14 @@ export function Secret<T extends TString>(schema: T): T {
 
 /**
  * Returns the schema of an object within a request body. Like the body itself, it rejects unknown
- * fields.
+ * fields. `title` is its name, as for `Model`.
  */
-export function Strict<T extends TProperties>(properties: T) {
-  return Type.Object(properties, { additionalProperties: false })
+export function Strict<T extends TProperties>(properties: T, title?: string) {
+  return Type.Object(properties, { additionalProperties: false, ...(title && { title }) })
 }
 
 /** The schema of a volume's I/O limits. Each is null where there is no limit. */
-export const LimitsSchema = Type.Object({
+export const LimitsSchema = Model('IoLimits', {
   iops_max: Nullable(Type.Integer({ minimum: 1, description: 'requests per second' })),
   bandwidth_max: Nullable(Type.Integer({ minimum: 1, description: 'bytes per second' })),
 })

@@ -4,6 +4,7 @@
 import { createConnection, type Socket } from 'node:net'
 import type { Clock } from '../common/clock.ts'
 import { isErrorCode, ShoalError } from '../common/errors.ts'
+import { noteCall } from './change-watch.ts'
 import { encodeFrame, FrameDecoder } from './frame.ts'
 import { levelAdvice } from './level.ts'
 import {
@@ -103,6 +104,7 @@ export class DataClient implements DataPort {
     params: DataMethods[M]['params'],
   ): Promise<DataMethods[M]['result']> {
     if (this.#closedWith) return Promise.reject(this.#closedWith)
+    noteCall(method)
     const id = this.#nextId++
     return new Promise((resolve, reject) => {
       const limitMs = timeoutMs(method)

@@ -9,6 +9,7 @@ import { ShoalError } from '../common/errors.ts'
 import { invariant } from '../common/invariant.ts'
 import { mutant } from '../common/mutants.ts'
 import type { Random } from '../common/random.ts'
+import { awaitsChange, differs, noteChange, readOverwritten } from './change-watch.ts'
 import type { Applied, Command, DocumentWrite, ReadGuard } from './command.ts'
 import { Collection, changesDocument } from './documents.ts'
 import { hasTransactions } from './level.ts'
@@ -171,11 +172,7 @@ export async function runTransaction(
     })
     if (done && !selfGuarded.has(commands[0]!.type))
       for (const condition of pendingConditions(ledger)) condition.isPending = false
-    if (done && !reply) return done.applied
-    if (done) {
-      const before = attempt.read!.plain
-      return reply!({ before, state: await ledger.stateAfter(before, done.index), ...done })
-    }
+    if (done) return resultOf(attempt, { ...done, isGuarded: guard.reads !== undefined }, reply)
     if (count > 1) await sleep(ledger.random.fraction() * backoff.delayMs(count - 1))
     await ledger.catchUp()
   }
@@ -183,6 +180,24 @@ export async function runTransaction(
     why: 'nothing was changed',
     next: 'retry',
   })
+}
+
+/** Makes the result of a committed transaction, and notes whether it has changed anything. */
+async function resultOf(
+  { ledger, read }: Attempt,
+  { applied, index, isGuarded }: { applied: Applied; index: number; isGuarded: boolean },
+  reply: Decision<unknown>['reply'] | undefined,
+): Promise<unknown> {
+  if (!reply && !awaitsChange()) return applied
+  if (!reply) {
+    // Without a guard, the effect of this commit cannot be told from that of others.
+    const after = isGuarded && (await ledger.stateAfter(read!.plain, index).catch(() => null))
+    if (!after || differs(read!.plain, after)) noteChange()
+    return applied
+  }
+  const [before, state] = [read!.plain, await ledger.stateAfter(read!.plain, index)]
+  if (awaitsChange() && differs(before, state)) noteChange()
+  return reply({ before, state, applied, index })
 }
 
 async function planOf(attempt: Attempt, decide: Writes | Decide<Writes | Decision<unknown>>) {
@@ -198,6 +213,7 @@ async function planOf(attempt: Attempt, decide: Writes | Decide<Writes | Decisio
     const takesMore = commands.length > 0 && !selfGuarded.has(commands[0]!.type)
     for (const { writes } of takesMore ? pendingConditions(attempt.ledger) : [])
       if (writes) commands.push(...commandsOf([await writes(await stateOf(attempt))]))
+    if (read && awaitsChange()) readOverwritten(read.reads.state, commands)
     await attempt.ledger.admission?.(() => stateOf(attempt), commands)
     return { commands, reply }
   } finally {
@@ -231,13 +247,14 @@ interface Guard {
 /** The previous level checks no reads. There, all transactions take turns on one of these documents. */
 export const turns = new Collection<0>('revision')
 
-function guardOf({ read }: Attempt, commands: Command[], has_reply: boolean): Guard {
+function guardOf({ read }: Attempt, commands: Command[], hasReply: boolean): Guard {
   if (!read || selfGuarded.has(commands[0]!.type)) return {}
   const { plain } = read
   const reads = read.reads.names()
-  if (reads.length === 0 && !has_reply) return {}
+  if (reads.length === 0 && !hasReply) return {}
   if (!hasTransactions(plain))
     return { turn: { type: 'write_documents', writes: [turns.write(plain, '0', 0)] } }
+  const has_reply = hasReply || awaitsChange()
   if (mutant('ReadsForgotten')) reads.length = 0
   return { reads: { incarnation: plain.incarnation, index: plain.index, reads, has_reply } }
 }

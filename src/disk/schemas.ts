@@ -4,9 +4,10 @@
 import { Type } from 'typebox'
 import { verdicts } from '../common/disk-health.ts'
 import { storesMax } from '../common/disk-size.ts'
-import { Nullable } from '../common/schemas.ts'
+import { Model, Nullable } from '../common/schemas.ts'
 
-const HealthSchema = Type.Object(
+const HealthSchema = Model(
+  'DriveHealth',
   {
     verdict: Type.Enum([...verdicts]),
     wear_percent: Nullable(Type.Integer({ description: 'used part of the rated endurance' })),
@@ -22,7 +23,7 @@ const HealthSchema = Type.Object(
 )
 
 /** The schema of `DiskView`. */
-export const DiskSchema = Type.Object({
+export const DiskSchema = Model('Disk', {
   id: Type.Integer(),
   peer: Type.String(),
   path: Type.String(),
@@ -59,7 +60,7 @@ export const DiskSchema = Type.Object({
 export const DiskClass = Type.Enum(['nvme', 'ssd', 'hdd'])
 
 /** The schema of a drive or partition that `lsblk` finds on this machine. */
-export const BlockDeviceSchema = Type.Object({
+export const BlockDeviceSchema = Model('BlockDevice', {
   path: Type.String(),
   size: Type.Integer({ description: 'bytes' }),
   type: Type.String(),

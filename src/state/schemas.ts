@@ -2,10 +2,10 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
-import { Nullable } from '../common/schemas.ts'
+import { Model, Nullable } from '../common/schemas.ts'
 
 /** The schema of `KeyView`. */
-export const KeySchema = Type.Object({
+export const KeySchema = Model('ClusterKey', {
   id: Type.String(),
   state: Type.Enum(['current', 'previous', 'retired'], {
     description: 'a previous key is being replaced, and a retired one protects nothing',

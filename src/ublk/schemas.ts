@@ -1,9 +1,10 @@
 // The schemas of the views in this folder, with which the API serializes its replies. The services
 // derive their types from them, with imports of types only.
 import { Type } from 'typebox'
+import { Model } from '../common/schemas.ts'
 
 /** The schema of `DeviceView`. */
-export const DeviceSchema = Type.Object({
+export const DeviceSchema = Model('Device', {
   volume: Type.String(),
   /** The link in /dev/shoal, or the device node if the link could not be created. */
   device: Type.String(),

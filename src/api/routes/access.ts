@@ -14,7 +14,7 @@ import {
   tokenFields,
 } from '../../services/remote-api/schemas.ts'
 import { define } from '../route.ts'
-import { Default, Flag, Name, Secret } from './schemas.ts'
+import { Default, Flag, Model, Name, Secret } from './schemas.ts'
 
 const Lifetime = Default(
   Type.Integer({ minimum: 1_000, maximum: parseDuration(defaults.apiToken.lifetimeMax) }),
@@ -49,7 +49,7 @@ export const accessRoutes = {
           Type.Boolean({ description: "let it outlast the caller's sign-in" }),
         ),
       }),
-      reply: Type.Object({ ...tokenFields, token: Secret(Type.String()) }),
+      reply: Model('Token', { ...tokenFields, token: Secret(Type.String()) }),
     },
     ({ services, caller, body }) => {
       const { role, ttl_ms, prefix = null, project = null, quota = null } = body
@@ -65,7 +65,7 @@ export const accessRoutes = {
       endpoint: 'GET /v1/tokens',
       summary: 'List the tokens of the remote API',
       role: 'admin',
-      reply: Type.Array(Type.Object(tokenFields)),
+      reply: Type.Array(Model('Token', tokenFields)),
     },
     ({ services }) => services.tokens.list(),
   ),
@@ -75,7 +75,7 @@ export const accessRoutes = {
       summary: 'Extend the life of a token, also an expired one; its secret stays the same',
       params: Type.Object({ name: Name }),
       body: Type.Object({ ttl_ms: Lifetime }),
-      reply: Type.Object(tokenFields),
+      reply: Model('Token', tokenFields),
     },
     ({ services, caller, params, body }) =>
       services.userTokens.renew(refuseSignInName(params.name), body.ttl_ms, caller),

@@ -3,19 +3,19 @@
 import { Type } from 'typebox'
 import { AlertTargetSchema } from '../../services/monitoring/alerts/schemas.ts'
 import { define } from '../route.ts'
-import { Default, Name, Nullable, OrNull, Secret } from './schemas.ts'
+import { Default, Model, Name, Nullable, OrNull, Secret } from './schemas.ts'
 
 const yearMs = 365 * 86_400_000
 
 const SilencesSchema = Type.Array(
-  Type.Object({
+  Model('Silence', {
     code: Nullable(Type.String({ description: 'null covers all health codes' })),
     until: Type.String(),
     reason: Type.String(),
   }),
 )
 
-const NewTargetSchema = Type.Object({
+const NewTargetSchema = Model('NewAlertTarget', {
   name: Name,
   webhook: OrNull(Secret(Type.String({ description: 'an http or https URL' }))),
   smtp: OrNull(Secret(Type.String({ description: 'an smtp or smtps URL' }))),

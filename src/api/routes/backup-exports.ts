@@ -4,7 +4,7 @@
 import { Type } from 'typebox'
 import { BackupExportSchema } from '../../services/protection/backup-exports/schemas.ts'
 import { define } from '../route.ts'
-import { Name, OrNull } from './schemas.ts'
+import { Model, Name, OrNull } from './schemas.ts'
 
 /** The `backup_export.*` routes. */
 export const backupExportRoutes = {
@@ -25,7 +25,7 @@ export const backupExportRoutes = {
           }),
         ),
       }),
-      reply: Type.Object({
+      reply: Model('BackupExport', {
         ...BackupExportSchema.properties,
         changed: Type.Boolean({ description: 'false if the export has existed before' }),
         warning: Type.Optional(Type.String({ description: 'what is doubtful about the backup' })),

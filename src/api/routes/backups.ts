@@ -1,7 +1,8 @@
 // The API routes for backup targets, backups and restores. The handlers delegate to
 // src/services/protection/backups.
 
-import { Type } from 'typebox'
+import { type Static, type TObject, Type } from 'typebox'
+import { ShoalError } from '../../common/errors.ts'
 import { isSnapshotName } from '../../common/names.ts'
 import { requireRole } from '../../common/roles.ts'
 import { defaultVerification } from '../../services/protection/backups/default-verification.ts'
@@ -14,7 +15,17 @@ import { requireInScope } from '../access/scope.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
 import { Certificates, Interval, jobFields, Rate } from './mirrors.ts'
-import { Decrypt, Flag, keepOwedFields, Name, Nullable, OrNull, Secret, Strict } from './schemas.ts'
+import {
+  Decrypt,
+  Flag,
+  keepOwedFields,
+  Model,
+  Name,
+  Nullable,
+  OrNull,
+  Secret,
+  Strict,
+} from './schemas.ts'
 
 const jobStatesWorstFirst = ['failed', 'incomplete', 'running', 'waiting', 'suspended', 'idle']
 const Text = Type.String({ minLength: 1, maxLength: 255 })
@@ -49,16 +60,28 @@ const keyFields = {
   ),
 }
 
-const Tier = Strict({
-  period_ms: Interval('the first backup of each such period is kept'),
-  count: Type.Integer({ minimum: 1, maximum: 100_000, description: 'the number of periods' }),
-})
+const Tier = Strict(
+  {
+    period_ms: Interval('the first backup of each such period is kept'),
+    count: Type.Integer({ minimum: 1, maximum: 100_000, description: 'the number of periods' }),
+  },
+  'RetentionTier',
+)
 const retentionFields = {
   volume: Name,
   target: Name,
   every_ms: Interval('the interval between two backups'),
-  keep_ms: Interval('every backup of the intervals in this time is kept'),
-  tiers: Type.Optional(Type.Array(Tier, { maxItems: 8, description: 'keep some backups longer' })),
+  keep: Type.Optional(
+    Type.Array(Tier, {
+      minItems: 1,
+      maxItems: 9,
+      description: 'the first tier has the interval and keeps everything; the others keep longer',
+    }),
+  ),
+  keep_ms: Type.Optional(Interval('instead of `keep`: the time that its first tier covers')),
+  tiers: Type.Optional(
+    Type.Array(Tier, { maxItems: 8, description: 'with `keep_ms`: the other tiers' }),
+  ),
   keep_min: Type.Optional(
     Type.Integer({
       minimum: 1,
@@ -68,7 +91,21 @@ const retentionFields = {
   ),
 }
 
-const BackupSchema = Type.Object({
+/** Converts the retention of a request to the form in which a schedule of one volume is stored. */
+function withStoredRetention<T extends Static<TObject<typeof retentionFields>>>({
+  keep,
+  ...request
+}: T) {
+  const [first, ...tiers] = keep ?? []
+  if (!first && request.keep_ms !== undefined) return { ...request, keep_ms: request.keep_ms }
+  if (first?.period_ms === request.every_ms && (request.keep_ms ?? request.tiers) === undefined)
+    return { ...request, keep_ms: first.period_ms * first.count, tiers }
+  throw new ShoalError('bad_request', 'the request has no valid retention', {
+    next: 'send `keep` with a first tier whose `period_ms` is `every_ms`, and neither `keep_ms` nor `tiers`',
+  })
+}
+
+const BackupSchema = Model('Backup', {
   name: Type.String({ description: 'TARGET/VOLUME@SNAPSHOT' }),
   target: Type.String(),
   volume: Type.String(),
@@ -122,7 +159,7 @@ const BackupSchema = Type.Object({
   tested_at: Nullable(Type.String({ description: 'the last test restore that has passed' })),
 })
 
-const JobSchema = Type.Object({
+const JobSchema = Model('BackupJob', {
   volume: Type.String(),
   target: Type.String(),
   state: Type.Enum(['idle', 'waiting', 'running', 'failed', 'suspended'], {
@@ -131,6 +168,7 @@ const JobSchema = Type.Object({
   schedule: Nullable(
     Type.Object({
       every_ms: Type.Integer(),
+      keep: Type.Array(Tier),
       keep_ms: Type.Integer(),
       tiers: Type.Array(Tier),
       keep_min: Type.Integer(),
@@ -149,7 +187,7 @@ const JobSchema = Type.Object({
   ...jobFields,
 })
 
-const RestoreSchema = Type.Object({
+const RestoreSchema = Model('RestoreJob', {
   volume: Type.String(),
   into: Type.Enum(['new_volume', 'rollback', 'snapshot']),
   snapshot: Nullable(
@@ -166,7 +204,7 @@ const RestoreSchema = Type.Object({
   ...jobFields,
 })
 
-const VerifyJobSchema = Type.Object({
+const VerifyJobSchema = Model('VerificationJob', {
   target: Type.String(),
   state: Type.Enum(['idle', 'running', 'failed']),
   every_ms: Type.Integer(),
@@ -225,7 +263,7 @@ export const backupRoutes = {
       summary: 'Give a backup target without a key one, or decline that',
       params: Type.Object({ name: Name }),
       body: Type.Object(keyFields),
-      reply: Type.Object({
+      reply: Model('BackupTarget', {
         ...TargetSchema.properties,
         earlier: Nullable(
           Type.String({ description: 'the target that has the backups from before the key' }),
@@ -392,7 +430,8 @@ export const backupRoutes = {
       }),
       reply: JobSchema,
     },
-    async ({ services, body: { volume, target, decrypt, ...schedule } }) => {
+    async ({ services, body }) => {
+      const { volume, target, decrypt, ...schedule } = withStoredRetention(body)
       if (!decrypt) await services.sites.backups.refusePlainTarget(volume, target)
       return services.sites.obligations.recordAfter(
         services.sites.backups.schedule(volume, { target, decrypt: decrypt === true }, schedule),
@@ -416,7 +455,8 @@ export const backupRoutes = {
         }),
       ),
     },
-    ({ services, body }) => services.sites.backups.previewRetention(body.volume, body.target, body),
+    ({ services, body }) =>
+      services.sites.backups.previewRetention(body.volume, body.target, withStoredRetention(body)),
   ),
   'backup.pin': define(
     {
@@ -483,7 +523,10 @@ export const backupRoutes = {
           }),
         ),
       }),
-      reply: Type.Object({ ...VerifySchema.properties, earlier: Type.Array(VerifySchema) }),
+      reply: Model('BackupVerification', {
+        ...VerifySchema.properties,
+        earlier: Type.Array(VerifySchema),
+      }),
     },
     ({ services, body, signal }) => services.sites.backups.verify(body, signal),
   ),

@@ -4,12 +4,13 @@ import { Type } from 'typebox'
 import { VolumeSchema } from '../../services/volume/schemas.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
-import { Flag, Name, Nullable, OrNull } from './schemas.ts'
+import { Flag, Model, Name, Nullable, OrNull } from './schemas.ts'
 
 const ByName = Type.Object({ name: Name })
 const DefaultSchema = Type.Object({ caches: Type.Boolean() })
 
-const CacheSchema = Type.Object(
+const CacheSchema = Model(
+  'Cache',
   {
     path: Type.String(),
     state: Type.Enum(['opening', 'active', 'failed']),

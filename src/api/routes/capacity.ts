@@ -5,10 +5,10 @@ import { DiskCapacitySchema, PeerLossSchema } from '../../services/cluster/capac
 import { availableFields } from '../../services/cluster/health/schemas.ts'
 import { define } from '../route.ts'
 import { ProjectSchema } from './projects.ts'
-import { Nullable } from './schemas.ts'
+import { Model, Nullable } from './schemas.ts'
 
 /** The space of one policy. Sizes are bytes as clients see them, without redundancy. */
-export const PolicyCapacitySchema = Type.Object({
+export const PolicyCapacitySchema = Model('PolicyCapacity', {
   ...availableFields,
   redundancy: Type.String(),
   overhead: Type.Number({ description: 'bytes on disks for each byte that a client writes' }),
@@ -24,7 +24,7 @@ export const PolicyCapacitySchema = Type.Object({
   peer_loss: PeerLossSchema,
 })
 
-const CapacitySchema = Type.Object({
+const CapacitySchema = Model('Capacity', {
   raw: Type.Object({ total: Type.Integer(), used: Type.Integer() }),
   recycle_bin: Type.Object(
     { volumes: Type.Integer(), used: Nullable(Type.Integer()), stored: Nullable(Type.Integer()) },

@@ -8,11 +8,11 @@ import { fencedClients } from '../../state/documents/flagged-clients.ts'
 import { findVolume } from '../../state/lookups.ts'
 import { endpoint, fillPath } from '../endpoints.ts'
 import { define, type RouteInput } from '../route.ts'
-import { Name } from './schemas.ts'
+import { Model, Name } from './schemas.ts'
 
 const askTimeoutMs = 3_000
 
-const ClientSchema = Type.Object({
+const ClientSchema = Model('VolumeClient', {
   peer: Type.String(),
   kind: Type.Enum(['nbd', 'vhost-user']),
   pid: Type.Integer(),

@@ -25,6 +25,7 @@ import { NetworksSchema, networkChangeFields } from './networks.ts'
 import {
   Default,
   Flag,
+  Model,
   Name,
   Nullable,
   OrNull,
@@ -65,7 +66,7 @@ const PreferredZone = Nullable(
   }),
 )
 
-const ClusterSchema = Type.Object({
+const ClusterSchema = Model('Cluster', {
   name: Type.String(),
   id: Type.String(),
   peer: Type.String({ description: 'the peer that replies' }),
@@ -123,7 +124,7 @@ const RestoredSchema = Type.Object({
 /** A recursive structure, which the schema does not spell out. */
 const TreeNode = Type.Object({}, { additionalProperties: true })
 
-const SettingsSchema = Type.Object({
+const SettingsSchema = Model('ClusterSettings', {
   networks: NetworksSchema,
   preferred_zone: PreferredZone,
   scrub_interval_ms: ScrubInterval,
@@ -360,7 +361,7 @@ export const clusterRoutes = {
         scrub_interval_ms: Type.Optional(ScrubInterval),
         scrub_window: Type.Optional(ScrubWindow),
         preferred_zone: Type.Optional(PreferredZone),
-        networks: Type.Optional(Strict(networkChangeFields)),
+        networks: Type.Optional(Strict(networkChangeFields, 'NetworkChange')),
       }),
       reply: SettingsSchema,
     },

@@ -12,7 +12,7 @@ import {
 } from '../../disk/schemas.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
-import { ById, Flag, Name, OrNull, RemovalQuery, toRemovalOptions } from './schemas.ts'
+import { ById, Flag, Model, Name, OrNull, RemovalQuery, toRemovalOptions } from './schemas.ts'
 
 const DiskRemovalQuery = Type.Object({
   ...RemovalQuery.properties,
@@ -127,12 +127,15 @@ export const diskRoutes = {
           Type.Integer({ minimum: 1, description: 'bytes; the size to extend a file to first' }),
         ),
       }),
-      reply: Type.Object({
+      reply: Model('Disk', {
         ...DiskSchema.properties,
         previous_size: Type.Integer({ description: 'bytes' }),
       }),
     },
-    ({ services, params, body }) => services.disks.resize(params.id, body.size),
+    async ({ services, params, body }) => {
+      const disk = await services.disks.resize(params.id, body.size)
+      return { ...disk, changed: disk.size > disk.previous_size }
+    },
   ),
   'disk.safe_to_remove': define(
     {

@@ -1,13 +1,13 @@
 // The API route of `shoal history`.
 import { Type } from 'typebox'
 import { define } from '../route.ts'
-import { Nullable } from './schemas.ts'
+import { Model, Nullable } from './schemas.ts'
 
 const Outcome = Type.Enum(['started', 'done', 'refused', 'failed'], {
   description: 'a request that has started or failed may or may not have taken effect',
 })
 
-const EntrySchema = Type.Object({
+const EntrySchema = Model('HistoryEntry', {
   id: Type.Integer(),
   time: Type.String(),
   actor: Type.String({

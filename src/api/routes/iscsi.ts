@@ -18,6 +18,7 @@ import {
   Default,
   Enabled,
   Flag,
+  Model,
   Name,
   Nullable,
   OrNull,
@@ -33,7 +34,7 @@ export const Names = (description: string) =>
 
 const Initiators = Type.Array(Name, { minItems: 1, maxItems: 64, description: 'iSCSI names' })
 
-const ChangedHostSchema = Type.Object({
+const ChangedHostSchema = Model('Host', {
   ...hostFields,
   credentials: Nullable(CredentialsSchema),
 })
@@ -60,7 +61,7 @@ const hostSettings = {
   ),
 }
 
-const SessionSchema = Type.Object({
+const SessionSchema = Model('Session', {
   host: Nullable(Type.String()),
   initiator: Type.String(),
   isid: Type.String(),
@@ -68,7 +69,7 @@ const SessionSchema = Type.Object({
   since: Type.String(),
 })
 
-const TargetSchema = Type.Object({
+const TargetSchema = Model('IscsiTarget', {
   id: Type.Integer(),
   volume: Type.String(),
   kind: Type.Literal('iscsi'),
@@ -76,7 +77,7 @@ const TargetSchema = Type.Object({
   wwid: Type.String({ description: 'the name of the device in multipath' }),
   enabled: Type.Boolean(),
   uris: Strings,
-  hosts: Type.Array(Type.Object({ name: Type.String(), read_only: Type.Boolean() })),
+  hosts: Type.Array(Model('Permission', { name: Type.String(), read_only: Type.Boolean() })),
   paths: Type.Array(
     Type.Object({
       peer: Type.String(),
@@ -95,7 +96,7 @@ export const grants = {
   read_only_hosts: Names('the hosts that may only read'),
 }
 
-const ReservationsSchema = Type.Object({
+const ReservationsSchema = Model('Reservations', {
   volume: Type.String(),
   generation: Type.Integer(),
   type: Nullable(Type.String({ description: 'the type of the persistent reservation' })),
@@ -146,7 +147,7 @@ export const iscsiRoutes = {
     {
       endpoint: 'GET /v1/hosts',
       summary: 'List the iSCSI hosts',
-      reply: Type.Array(Type.Object(hostFields)),
+      reply: Type.Array(Model('Host', hostFields)),
     },
     async ({ services, caller }) => {
       const state = await services.cluster.state()
@@ -161,7 +162,7 @@ export const iscsiRoutes = {
       endpoint: 'GET /v1/hosts/:name',
       summary: 'Show an iSCSI host',
       params: ByName,
-      reply: Type.Object(hostFields),
+      reply: Model('Host', hostFields),
     },
     async ({ services, params }) => {
       const state = await services.cluster.state()

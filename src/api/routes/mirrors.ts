@@ -6,7 +6,17 @@ import { mirrorStates } from '../../services/protection/mirrors/mirror-view.ts'
 import { MirrorRoleSchema, RemoteSchema } from '../../services/protection/mirrors/schemas.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
-import { Decrypt, Flag, keepOwedFields, Name, Nullable, OrNull, Secret, Strict } from './schemas.ts'
+import {
+  Decrypt,
+  Flag,
+  keepOwedFields,
+  Model,
+  Name,
+  Nullable,
+  OrNull,
+  Secret,
+  Strict,
+} from './schemas.ts'
 
 const centuryMs = 36_525 * 86_400_000
 
@@ -32,10 +42,11 @@ export const Certificates = Type.String({
 export const jobFields = {
   peer: Nullable(Type.String({ description: 'the peer that runs the job' })),
   progress: Nullable(
-    Type.Object({ done: Type.Number(), total: Type.Number() }, { description: 'bytes' }),
+    Model('Progress', { done: Type.Number(), total: Type.Number() }, { description: 'bytes' }),
   ),
   error: Nullable(
-    Type.Object(
+    Model(
+      'Failure',
       { code: Type.String(), message: Type.String(), next: Nullable(Type.String()) },
       { description: 'why the latest attempt failed; the job retries by itself' },
     ),
@@ -49,7 +60,7 @@ const AutoYield = Type.Boolean({
 })
 
 /** The schema of one side of a mirror. */
-export const MirrorSchema = Type.Object({
+export const MirrorSchema = Model('Mirror', {
   name: Type.String(),
   role: MirrorRoleSchema,
   state: Type.Enum([...mirrorStates]),
@@ -58,7 +69,7 @@ export const MirrorSchema = Type.Object({
   volumes: Type.Array(Type.String()),
   every_ms: Type.Integer(),
   limit: Nullable(Type.Integer({ description: 'compressed bytes per second' })),
-  keep: Type.Array(Type.Object({ period_ms: Type.Integer(), count: Type.Integer() }), {
+  keep: Type.Array(Model('RetentionTier', { period_ms: Type.Integer(), count: Type.Integer() }), {
     description: 'the retention of the points that this side receives',
   }),
   paused: Type.Boolean(),
@@ -184,10 +195,13 @@ export const mirrorRoutes = {
         ),
         keep: Type.Optional(
           Type.Array(
-            Strict({
-              period_ms: Interval('one point is kept per period'),
-              count: Type.Integer({ minimum: 1, maximum: 4096 }),
-            }),
+            Strict(
+              {
+                period_ms: Interval('one point is kept per period'),
+                count: Type.Integer({ minimum: 1, maximum: 4096 }),
+              },
+              'RetentionTier',
+            ),
             { minItems: 1, maxItems: 8 },
           ),
         ),

@@ -5,17 +5,17 @@ import { nbdPathStates } from '../../services/volume/nbd-exports.ts'
 import { ExportSchema } from '../../services/volume/schemas.ts'
 import { define } from '../route.ts'
 import { grants, Names } from './iscsi.ts'
-import { Flag, Name, Nullable, ReuseName } from './schemas.ts'
+import { Flag, Model, Name, Nullable, ReuseName } from './schemas.ts'
 
 const ByName = Type.Object({ name: Name })
 
-const SessionSchema = Type.Object({
+const SessionSchema = Model('Session', {
   host: Nullable(Type.String()),
   source: Type.String(),
   since: Type.String(),
 })
 
-const PathsSchema = Type.Object({
+const PathsSchema = Model('NbdExport', {
   volume: Type.String(),
   kind: Type.Literal('nbd'),
   paths: Type.Array(
@@ -27,7 +27,7 @@ const PathsSchema = Type.Object({
         transient: Type.Boolean({ description: 'whether it ends with a reboot of its peer' }),
         state: Type.Enum([...nbdPathStates]),
         hosts: Nullable(
-          Type.Array(Type.Object({ name: Type.String(), read_only: Type.Boolean() })),
+          Type.Array(Model('Permission', { name: Type.String(), read_only: Type.Boolean() })),
         ),
         sessions: Nullable(Type.Array(SessionSchema)),
       },
@@ -50,7 +50,7 @@ export const nbdRoutes = {
         takeover: Flag('fence the peer that holds the volume'),
         reuse_name: ReuseName,
       }),
-      reply: Type.Object({
+      reply: Model('Export', {
         ...ExportSchema.properties,
       }),
     },

@@ -4,7 +4,7 @@ import { Type } from 'typebox'
 import { pathFaultKinds } from '../../common/path-faults.ts'
 import { networksOf } from '../../state/documents/networks.ts'
 import { define } from '../route.ts'
-import { Nullable, OrNull } from './schemas.ts'
+import { Model, Nullable, OrNull } from './schemas.ts'
 
 const Subnets = (description: string) =>
   Type.Array(Type.String({ maxLength: 64 }), { maxItems: 256, description })
@@ -16,9 +16,9 @@ const fallback = Subnets('the subnets that are used only while no other one work
 export const networkChangeFields = { replication: OrNull(replication), fallback: OrNull(fallback) }
 
 /** The cluster's choice of networks. */
-export const NetworksSchema = Type.Object({ replication, fallback })
+export const NetworksSchema = Model('Networks', { replication, fallback })
 
-const LinkSchema = Type.Object({
+const LinkSchema = Model('Link', {
   from: Type.String({ description: 'the peer that measures the path' }),
   to: Type.String(),
   relay: Nullable(Type.String({ description: 'the peer in between; null for a direct path' })),
@@ -40,7 +40,7 @@ export const networkRoutes = {
     {
       endpoint: 'POST /v1/cluster/networks',
       summary: 'Choose the networks that peers use; null leaves a list unchanged',
-      body: Type.Object(networkChangeFields),
+      body: Model('NetworkChange', networkChangeFields),
       reply: NetworksSchema,
     },
     async ({ services, body }) => networksOf(await services.setSettings({ networks: body })),

@@ -15,6 +15,7 @@ import {
   DomainLimits,
   Flag,
   Labels,
+  Model,
   Name,
   Nullable,
   OrNull,
@@ -31,25 +32,28 @@ const DomainName = Type.String({ maxLength: 255 })
 
 const BytesPerSecond = OrNull(Type.Number({ exclusiveMinimum: 0 }))
 
-const PolicyChange = Strict({
-  name: OrNull(Name),
-  copies: OrNull(Type.Integer({ minimum: 1, maximum: 7 })),
-  ec: Type.Optional(Nullable(Type.String({ description: 'only the current code is accepted' }))),
-  min_in_sync: OrNull(Type.Integer({ minimum: 1, maximum: widthMax })),
-  failure_domain: OrNull(Domain),
-  class: OrNull(ClassRule),
-  reads: OrNull(Type.Enum(['lease', 'confirmed'])),
-  max_per: OrNull(DomainLimits),
-  labels: OrNull(Labels),
-  localize: OrNull(Name),
-  pg_count: Type.Optional(Nullable(PgCount)),
-  follows_disks: Type.Optional(Nullable(Type.Boolean())),
-})
+const PolicyChange = Strict(
+  {
+    name: OrNull(Name),
+    copies: OrNull(Type.Integer({ minimum: 1, maximum: 7 })),
+    ec: Type.Optional(Nullable(Type.String({ description: 'only the current code is accepted' }))),
+    min_in_sync: OrNull(Type.Integer({ minimum: 1, maximum: widthMax })),
+    failure_domain: OrNull(Domain),
+    class: OrNull(ClassRule),
+    reads: OrNull(Type.Enum(['lease', 'confirmed'])),
+    max_per: OrNull(DomainLimits),
+    labels: OrNull(Labels),
+    localize: OrNull(Name),
+    pg_count: Type.Optional(Nullable(PgCount)),
+    follows_disks: Type.Optional(Nullable(Type.Boolean())),
+  },
+  'PolicyChange',
+)
 
 const PolicySet = Strict({ type: Type.Literal('policy_set'), policy: Name, change: PolicyChange })
 const PolicyCreate = Strict({
   type: Type.Literal('policy_create'),
-  definition: Type.Object(definitionFields),
+  definition: Model('PolicyDefinition', definitionFields),
 })
 
 const VolumeStep = Strict({
@@ -64,8 +68,9 @@ const VolumeStep = Strict({
  * Returns the schema of a union whose field `type` selects the variant. The validator applies
  * defaults within a union only if a discriminator selects the variant.
  */
-function ByType<T extends TUnion>(union: T) {
+function ByType<T extends TUnion>(title: string, union: T) {
   return Type.Unsafe<Static<T>>({
+    title,
     type: 'object',
     required: ['type'],
     discriminator: { propertyName: 'type' },
@@ -124,13 +129,13 @@ const Changes = Type.Union([
   Strict({ type: Type.Literal('policy_delete'), policy: Name }),
   Strict({
     type: Type.Literal('steps'),
-    steps: Type.Array(ByType(Type.Union([PolicySet, PolicyCreate, VolumeStep])), {
+    steps: Type.Array(ByType('ChangeStep', Type.Union([PolicySet, PolicyCreate, VolumeStep])), {
       maxItems: 10_000,
     }),
   }),
 ])
 
-const Change = ByType(Changes)
+const Change = ByType('Change', Changes)
 
 /**
  * The states that `placement.change` may set. `out` requires the data-loss checks of the removal
@@ -138,7 +143,7 @@ const Change = ByType(Changes)
  */
 const settableStates = ['in', 'draining']
 
-const Spread = Type.Object({
+const Spread = Model('Spread', {
   disk: Type.Number(),
   peer: Type.Number(),
   rack: Type.Number(),
@@ -158,7 +163,7 @@ const WarningCode = Type.Enum([
   'no_space',
 ])
 
-const PlanSchema = Type.Object({
+const PlanSchema = Model('PlacementPlan', {
   schema_version: Type.Literal(1),
   policies: Type.Array(
     Type.Object({

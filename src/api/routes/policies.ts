@@ -16,6 +16,7 @@ import {
   DomainLimits,
   Flag,
   Labels,
+  Model,
   Name,
   Nullable,
   OrNull,
@@ -23,7 +24,7 @@ import {
   settingFields,
 } from './schemas.ts'
 
-const PolicySchema = Type.Object(policyFields)
+const PolicySchema = Model('Policy', policyFields)
 
 const ByName = Type.Object({ name: Name })
 
@@ -64,7 +65,7 @@ export const policyRoutes = {
       endpoint: 'GET /v1/policies/:name',
       summary: 'Show a policy and its usable space',
       params: ByName,
-      reply: Type.Object({ ...policyFields, capacity: PolicyCapacitySchema }),
+      reply: Model('Policy', { ...policyFields, capacity: PolicyCapacitySchema }),
     },
     async ({ services, params }) => ({
       ...(await services.policies.show(params.name)),
@@ -108,7 +109,7 @@ export const policyRoutes = {
       endpoint: 'POST /v1/policies/:name/recover',
       summary: 'Plan or perform the recovery of all offline placement groups, accepting data loss',
       params: ByName,
-      body: Type.Object({
+      body: Model('RecoveryRequest', {
         accept: OrNull(
           Type.String({
             description: 'the `plan` of an earlier reply; without it, only the plan is computed',

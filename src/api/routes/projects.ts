@@ -1,7 +1,7 @@
 // The API routes for projects. A token that is limited to a prefix sees only its own.
 import { Type } from 'typebox'
 import { define } from '../route.ts'
-import { Name, Nullable, OrNull } from './schemas.ts'
+import { Model, Name, Nullable, OrNull } from './schemas.ts'
 
 const Limit = (description: string) =>
   Nullable(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER, description }))
@@ -28,7 +28,7 @@ const Limits = Type.Object({
 })
 
 /** A project with its limits and its use. The recycle bin is part of `used`, and with `keep_deleted` of all figures. */
-export const ProjectSchema = Type.Object({
+export const ProjectSchema = Model('Project', {
   name: Type.String(),
   prefix: Type.String({ description: 'the start of the names of its volumes' }),
   ...Limits.properties,

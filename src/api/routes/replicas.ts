@@ -13,7 +13,7 @@ import {
 } from '../../services/protection/mirrors/schemas.ts'
 import { define } from '../route.ts'
 import { Interval } from './mirrors.ts'
-import { Encrypt, Flag, Name, Nullable, OrNull, Secret, Strict } from './schemas.ts'
+import { Encrypt, Flag, Model, Name, Nullable, OrNull, Secret, Strict } from './schemas.ts'
 
 const key = Secret(
   Type.String({
@@ -21,12 +21,12 @@ const key = Secret(
     description: 'the secret that both sides share',
   }),
 )
-const ClusterSchema = Strict({ id: Id, name: Name })
+const ClusterSchema = Strict({ id: Id, name: Name }, 'ClusterIdentity')
 /**
  * The schema of the offer of a data channel. Its ticket admits one connection on the port of the
  * remote API.
  */
-export const ChannelSchema = Type.Object({
+export const ChannelSchema = Model('Channel', {
   ticket: Secret(Type.String()),
   host: Type.String({ description: 'a name in the certificate of the channel' }),
   ca: Type.String({ description: 'the issuer of that certificate, in PEM format' }),

@@ -5,10 +5,13 @@ import { CoverageSchema, ReleaseSchema } from '../../services/protection/schedul
 import { isInScope } from '../access/scope.ts'
 import { define } from '../route.ts'
 import { Interval, Rate } from './mirrors.ts'
-import { Default, Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
+import { Default, Flag, Model, Name, Nullable, OrNull, Strict } from './schemas.ts'
 
 const Count = Type.Integer({ minimum: 1, maximum: 100_000 })
-const Tier = Strict({ period_ms: Interval('the length of a period'), count: Count })
+const Tier = Strict(
+  { period_ms: Interval('the length of a period'), count: Count },
+  'RetentionTier',
+)
 
 const scheduleFields = {
   name: Name,
@@ -80,7 +83,7 @@ export const scheduleRoutes = {
           Type.Boolean({ description: 'include those of single volumes and of mirrors' }),
         ),
       }),
-      reply: Type.Array(Type.Object(viewFields)),
+      reply: Type.Array(Model('Schedule', viewFields)),
     },
     async ({ services, caller, query }) => {
       const all = await services.sites.schedules.list(query.all)
@@ -93,7 +96,7 @@ export const scheduleRoutes = {
       endpoint: 'POST /v1/named-schedules',
       summary: 'Add or replace a schedule of snapshots or backups',
       body: Type.Object({ ...scheduleFields, dry_run: Flag('only check, and list the volumes') }),
-      reply: Type.Object({ ...viewFields, changed: Type.Boolean(), shortens }),
+      reply: Model('Schedule', { ...viewFields, changed: Type.Boolean(), shortens }),
     },
     ({ services, body: { dry_run, ...schedule } }) => {
       const request = services.sites.schedules.set(schedule, dry_run)
@@ -105,7 +108,7 @@ export const scheduleRoutes = {
       endpoint: 'DELETE /v1/named-schedules/:name',
       summary: 'Remove a named schedule if it exists, and keep its snapshots and backups',
       params: Type.Object({ name: Name }),
-      reply: Type.Object({ changed: Type.Boolean() }),
+      reply: Model('Outcome', { changed: Type.Boolean() }),
     },
     ({ services, params }) => services.sites.schedules.remove(params.name),
   ),

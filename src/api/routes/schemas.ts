@@ -1,7 +1,7 @@
 // Request and reply schemas shared by several route modules.
 
 import { type Static, type TOptional, type TSchema, type TUnsafe, Type } from 'typebox'
-import { Nullable } from '../../common/schemas.ts'
+import { Model, Nullable } from '../../common/schemas.ts'
 import { mapSettings, type SettingTable } from '../../common/settings/table.ts'
 
 /** A reference to an object by name. The naming rule is enforced only when objects are created. */
@@ -60,7 +60,8 @@ export const Labels = Type.Array(Label, { maxItems: 32 })
 export const PgCount = Type.Integer({ minimum: 1, maximum: 262_144 })
 
 /** The maximum number of members of one PG per failure domain, by level. */
-export const DomainLimits = Type.Object(
+export const DomainLimits = Model(
+  'DomainLimits',
   {
     disk: Type.Optional(Type.Literal(1)),
     peer: Type.Optional(Type.Integer({ minimum: 1, maximum: 16 })),
@@ -133,6 +134,7 @@ export function settingFields<T extends SettingTable>(table: T) {
 }
 export {
   LimitsSchema,
+  Model,
   Nullable,
   OvercommitLimit,
   Secret,

@@ -4,16 +4,16 @@
 import { Type } from 'typebox'
 import { CheckSchema, ScrubSchema } from '../../services/volume/schemas.ts'
 import { define } from '../route.ts'
-import { ById, Name, Nullable } from './schemas.ts'
+import { ById, Model, Name, Nullable } from './schemas.ts'
 
 const Ranges = Type.Array(
-  Type.Object({
+  Model('Range', {
     offset: Type.Integer({ description: 'bytes' }),
     length: Type.Integer({ description: 'bytes' }),
   }),
 )
 
-const DamageSchema = Type.Object({
+const DamageSchema = Model('Damage', {
   ranges: Ranges,
   abandoned: Type.Object(
     { ranges: Ranges, bytes: Type.Integer() },

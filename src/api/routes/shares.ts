@@ -16,6 +16,7 @@ import {
   Enabled,
   Encrypt,
   Flag,
+  Model,
   Name,
   Nullable,
   OrNull,
@@ -43,7 +44,7 @@ const commonFields = {
   state: Type.Enum(['serving', 'down', 'disabled']),
   serving_peer: Nullable(Type.String()),
   peers: Type.Array(
-    Type.Object({
+    Model('ServingPeer', {
       name: Type.String(),
       portal: Nullable(Type.String({ description: 'where it accepts NVMe hosts' })),
       state: Type.Enum([...candidateStates]),
@@ -56,9 +57,9 @@ const commonFields = {
 }
 
 const taskFields = { id: Type.String(), kind: Type.Enum(['check', 'repair', 'trim']) }
-const RequestedTaskSchema = Type.Object({ volume: Type.String(), ...taskFields })
+const RequestedTaskSchema = Model('ShareTask', { volume: Type.String(), ...taskFields })
 
-const OutcomeSchema = Type.Object({
+const OutcomeSchema = Model('ShareTaskOutcome', {
   id: Type.String({ description: 'that of the task' }),
   result: Type.Enum([...taskResults]),
   message: Type.String(),
@@ -66,14 +67,14 @@ const OutcomeSchema = Type.Object({
   ended_at: Type.String(),
 })
 
-const ShareSchema = Type.Object({
+const ShareSchema = Model('Share', {
   ...commonFields,
   protocol: Protocol,
   address: Type.String(),
   networks: Strings,
   read_only_networks: Strings,
   root_squash: Type.Boolean(),
-  users: Type.Array(Type.Object({ name: Type.String(), read_only: Type.Boolean() })),
+  users: Type.Array(Model('Permission', { name: Type.String(), read_only: Type.Boolean() })),
   privileged_ports: Type.Boolean({ description: 'NFS clients need a source port below 1024' }),
   require_encryption: Type.Boolean({ description: 'SMB clients must encrypt their traffic' }),
   task: Nullable(
@@ -83,7 +84,7 @@ const ShareSchema = Type.Object({
   last_trim: Nullable(OutcomeSchema),
 })
 
-const NvmeSchema = Type.Object({
+const NvmeSchema = Model('NvmeExport', {
   ...commonFields,
   kind: Type.Literal('nvme'),
   nqn: Type.String(),
@@ -99,7 +100,7 @@ const Extras = (description: string) =>
   Type.Optional(Type.Array(Type.String({ maxLength: 128 }), { maxItems: 31, description }))
 const ProbeChange = Type.Optional(Nullable(Type.String({ description: probeText })))
 
-const WorkloadSchema = Type.Object({
+const WorkloadSchema = Model('Service', {
   name: Type.String(),
   kind: Type.Enum([...workloadKinds]),
   target: Type.String({ description: 'the first unit, the domain, or the URI of the export' }),

@@ -7,13 +7,13 @@ import { parseSignInTokenName } from '../../common/sign-in.ts'
 import type { Identity } from '../../services/remote-api/sign-in/provider.ts'
 import { DeviceAttemptSchema } from '../../services/remote-api/sign-in/schemas.ts'
 import { define, definePublic, type PublicInput } from '../route.ts'
-import { Name, Nullable, OrNull, Secret } from './schemas.ts'
+import { Model, Name, Nullable, OrNull, Secret } from './schemas.ts'
 
 const Text = Type.String({ minLength: 1, maxLength: 8_192 })
 const secretFields = { state: Secret(Text), nonce: Secret(Text), verifier: Secret(Text) }
 const Project = OrNull(Name)
 
-const SignedIn = Type.Object({
+const SignedIn = Model('SignedIn', {
   token: Secret(Type.String({ description: 'the secret, which only this reply contains' })),
   name: Type.String({ description: 'the name of the token' }),
   user: Type.String(),

@@ -15,6 +15,7 @@ import {
   IfAbsent,
   keepOwedFields,
   listQueryFields,
+  Model,
   Name,
   Nullable,
   OrNull,
@@ -36,7 +37,7 @@ function Milliseconds(description: string) {
   return Type.Integer({ minimum: 1, maximum: centuryMs, description })
 }
 
-const NewClonesSchema = Type.Object({
+const NewClonesSchema = Model('NewClones', {
   names: Type.Array(Type.String(), { minItems: 1, maxItems: 10_000 }),
   policy: OrNull(Type.String({ description: 'by default that of the source' })),
   labels: Type.Optional(LabelsSchema),
@@ -195,10 +196,10 @@ export const snapshotRoutes = {
         force: Type.Optional(Type.Boolean({ description: 'start even if the data may not fit' })),
         dry_run: Type.Optional(Type.Boolean()),
       }),
-      reply: Type.Object({
+      reply: Model('Volume', {
         ...VolumeSchema.properties,
         space: Nullable(
-          Type.Object({
+          Model('SpaceNeed', {
             needed: Type.Integer({ description: 'an upper bound of the bytes to copy' }),
             available: Type.Integer({ description: 'bytes that fit before the flatten stops' }),
           }),
@@ -232,10 +233,13 @@ export const snapshotRoutes = {
       body: Type.Object({
         every_ms: Milliseconds('the interval, in whole seconds'),
         keep: Type.Array(
-          Strict({
-            period_ms: Milliseconds('keep the first snapshot of each such period'),
-            count: Type.Integer({ minimum: 1, description: 'the number of periods' }),
-          }),
+          Strict(
+            {
+              period_ms: Milliseconds('keep the first snapshot of each such period'),
+              count: Type.Integer({ minimum: 1, description: 'the number of periods' }),
+            },
+            'RetentionTier',
+          ),
           { minItems: 1, maxItems: 8 },
         ),
         lock_ms: Type.Optional(Nullable(Milliseconds('lock each snapshot for this time'))),

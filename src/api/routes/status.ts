@@ -3,9 +3,9 @@
 import { Type } from 'typebox'
 import { StatusSchema } from '../../services/cluster/health/schemas.ts'
 import { define } from '../route.ts'
-import { Nullable } from './schemas.ts'
+import { Model, Nullable } from './schemas.ts'
 
-const EventSchema = Type.Object({
+const EventSchema = Model('Event', {
   id: Type.Integer(),
   time_ms: Type.Integer(),
   severity: Type.Enum(['info', 'warn', 'error']),
@@ -14,7 +14,7 @@ const EventSchema = Type.Object({
   subject: Type.String(),
 })
 
-const SlowSchema = Type.Object({
+const SlowSchema = Model('SlowRequest', {
   volume: Type.String(),
   op: Type.String(),
   offset: Type.Integer(),

@@ -6,7 +6,7 @@ import { requireRebalanceTask } from '../../services/cluster/tasks/movement.ts'
 import { TaskSchema } from '../../services/cluster/tasks/schemas.ts'
 import { tasksInScope } from '../access/scope-leaks.ts'
 import { define } from '../route.ts'
-import { Name, Nullable, OrNull } from './schemas.ts'
+import { Model, Name, Nullable, OrNull } from './schemas.ts'
 
 const ByTask = Type.Object({ id: Name })
 
@@ -22,7 +22,7 @@ const Rate = Type.Integer({
   description: 'bytes per second; 0 is unlimited',
 })
 
-const LimitsSchema = Type.Object({
+const LimitsSchema = Model('TaskLimits', {
   paused: Type.Boolean(),
   per_disk: Type.Integer(),
   per_peer: Type.Integer(),

@@ -5,9 +5,9 @@ import { tieBreakerView } from '../../services/cluster/membership/voters.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { bucketFields } from './backups.ts'
-import { Nullable } from './schemas.ts'
+import { Model, Nullable } from './schemas.ts'
 
-const TieBreakerSchema = Type.Object({
+const TieBreakerSchema = Model('TieBreaker', {
   url: Type.String({ description: 'the bucket or the directory, `operator` or `none`' }),
   endpoint: Nullable(Type.String()),
   state: Type.Enum(['ready', 'pending', 'failed', 'unused'], {

@@ -19,6 +19,7 @@ import {
   Flag,
   IfAbsent,
   listQueryFields,
+  Model,
   Name,
   Nullable,
   OrNull,
@@ -27,7 +28,7 @@ import {
 } from './schemas.ts'
 
 /** The body of a request that changes some labels. */
-export const LabelChangesSchema = Type.Object({
+export const LabelChangesSchema = Model('LabelChanges', {
   labels: Type.Record(Type.String(), Nullable(Type.String()), {
     description: 'null removes a label; those that are not named stay',
   }),
@@ -54,7 +55,7 @@ const RecoverySchema = Type.Object({
   rebuilding: Type.Integer({ description: 'PGs that an earlier recovery is still rebuilding' }),
   hopeless: Type.Integer({ description: 'PGs with no replica to recover from' }),
   refused: Type.Integer(),
-  ranges: Type.Array(Type.Object({ offset: Type.Integer(), length: Type.Integer() })),
+  ranges: Type.Array(Model('Range', { offset: Type.Integer(), length: Type.Integer() })),
   old_bytes: Type.Integer(),
   others: Type.Array(Type.String()),
   newer: Type.Array(Type.Integer(), { description: 'offline disks that hold newer replicas' }),
@@ -302,7 +303,7 @@ export const volumeRoutes = {
       summary:
         'Plan or perform the recovery of a volume from stale replicas after the newest are lost',
       params: ByName,
-      body: Type.Object({
+      body: Model('RecoveryRequest', {
         accept: OrNull(
           Type.String({
             description: 'the `plan` of an earlier reply; without it, only the plan is computed',

@@ -81,11 +81,7 @@ export default class ClusterSet extends ShoalCommand {
     const isGiven = (values: object) => Object.values(values).some(value => value !== null)
     if (!isGiven(settings) && !isGiven(wanted) && Object.keys(optional).length === 0)
       throw new ShoalError('usage', 'nothing to set', { next: 'shoal cluster set --help' })
-    await this.observe(async () => {
-      const { leader, voters, voters_down, may_fail, map_epoch, safety, ...settings } =
-        await this.client(flags).call('cluster.show')
-      return settings
-    })
+    this.reportChange()
     const api = this.client(flags)
     const networks = isGiven(wanted) ? wanted : undefined
     const set = await api.call('cluster.set', { body: { ...settings, ...optional, networks } })

@@ -1,5 +1,4 @@
 import { ChangeCommand, changeFlags, driveFlag } from '../../cli/change-command.ts'
-import { diskSettings } from '../../cli/observed.ts'
 import { idArg } from '../../cli/parse/id-arg.ts'
 
 export default class DiskDrain extends ChangeCommand {
@@ -17,7 +16,7 @@ export default class DiskDrain extends ChangeCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(DiskDrain)
-    await this.observe(() => diskSettings(this.client(flags), args.id))
+    this.reportChange()
     const change = {
       type: 'disk_state' as const,
       disk: args.id,

@@ -7,7 +7,6 @@ import {
   tryForecast,
 } from '../../cli/change-command.ts'
 import { describeReplicas } from '../../cli/format/resources.ts'
-import { diskSettings } from '../../cli/observed.ts'
 import { idArg } from '../../cli/parse/id-arg.ts'
 import { ifExistsFlag } from '../../cli/repeatable.ts'
 import { disksOnDriveOf } from '../../common/drive-labels.ts'
@@ -38,7 +37,7 @@ export default class DiskRemove extends ChangeCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(DiskRemove)
     const api = this.client(flags)
-    await this.observe(() => diskSettings(api, args.id))
+    this.reportChange()
     const params = { id: args.id }
     const found = await api.call('disk.show', { params })
     const all = flags.drive ? await api.call('disk.list') : [found]

@@ -2,7 +2,6 @@ import { Flags } from '@oclif/core'
 import { ChangeCommand, changeFlags, describeRisks, tryForecast } from '../../cli/change-command.ts'
 import { withFileProgress } from '../../cli/file-progress.ts'
 import { formatConsequences } from '../../cli/format/placement.ts'
-import { diskSettings } from '../../cli/observed.ts'
 import { idArg } from '../../cli/parse/id-arg.ts'
 import { formatSize, parseNewSize } from '../../common/units.ts'
 
@@ -29,7 +28,7 @@ export default class DiskResize extends ChangeCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(DiskResize)
     const api = this.client(flags)
-    await this.observe(() => diskSettings(api, args.id))
+    this.reportChange()
     const params = { id: args.id }
     const { path, size } = await api.call('disk.show', { params })
     const body = {

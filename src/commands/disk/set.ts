@@ -1,6 +1,5 @@
 import { Flags } from '@oclif/core'
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
-import { diskSettings } from '../../cli/observed.ts'
 import { idArg } from '../../cli/parse/id-arg.ts'
 import { diskLabelFlag, parseNames } from '../../cli/parse/lists.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -37,7 +36,7 @@ export default class DiskSet extends ChangeCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(DiskSet)
-    await this.observe(() => diskSettings(this.client(flags), args.id))
+    this.reportChange()
     if ([flags.weight, flags.label, flags.reserve, flags.class].every(one => one === undefined))
       throw new ShoalError('usage', 'nothing to set', {
         next: 'add --weight N, --label NAMES, --reserve SIZE or --class CLASS',

@@ -1,5 +1,4 @@
 import { ChangeCommand, changeFlags, driveFlag } from '../../cli/change-command.ts'
-import { diskSettings } from '../../cli/observed.ts'
 import { idArg } from '../../cli/parse/id-arg.ts'
 
 export default class DiskUndrain extends ChangeCommand {
@@ -10,7 +9,7 @@ export default class DiskUndrain extends ChangeCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(DiskUndrain)
-    await this.observe(() => diskSettings(this.client(flags), args.id))
+    this.reportChange()
     const change = {
       type: 'disk_state' as const,
       disk: args.id,

@@ -6,7 +6,6 @@ import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import type { ConfirmValues } from '../../cli/confirm.ts'
 import { confirmMove, describeMove, formatAddresses } from '../../cli/export-moves.ts'
 import { createNvmeExport, nvmeFlags } from '../../cli/nvme-exports.ts'
-import { exportSettings } from '../../cli/observed.ts'
 import { attachmentFlags } from '../../cli/parse/driver-flags.ts'
 import { accessFlags, listFlag } from '../../cli/parse/iscsi-flags.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -127,7 +126,7 @@ export default class ExportCreate extends ShoalCommand {
       return this.#exportBackup(this.client({ ...server, peer: peers[0] }), volume, flags.json)
     }
     const reuse_name = flags['reuse-name']
-    await this.observe(() => exportSettings(this.client(server), volume))
+    this.reportChange()
     if (flags.nvme) {
       const body = { volume, hosts, peers, reuse_name }
       const created = await createNvmeExport(this.client(server), body, flags)

@@ -4,7 +4,6 @@ import { formatTarget } from '../../cli/format/iscsi.ts'
 import { formatNbdPaths } from '../../cli/format/nbd.ts'
 import { formatNvmeExport } from '../../cli/format/shares.ts'
 import { isNvmeExport, setNvmeExport } from '../../cli/nvme-exports.ts'
-import { exportSettings } from '../../cli/observed.ts'
 import { accessFlags, hasNbdExport, listFlag } from '../../cli/parse/iscsi-flags.ts'
 import { ShoalError } from '../../common/errors.ts'
 
@@ -45,7 +44,7 @@ export default class ExportSet extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ExportSet)
-    await this.observe(() => exportSettings(this.client(flags), args.name))
+    this.reportChange()
     const lists = {
       hosts: flags.host ?? [],
       read_only_hosts: flags['read-only-host'] ?? [],

@@ -7,7 +7,6 @@ import {
   formatAddresses,
   type Move,
 } from '../../cli/export-moves.ts'
-import { peerSettings } from '../../cli/observed.ts'
 
 export default class PeerDrain extends ChangeCommand {
   static override summary = 'Move all data off the disks of a peer'
@@ -25,10 +24,7 @@ export default class PeerDrain extends ChangeCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PeerDrain)
     let moved: Move | undefined
-    await this.observe(async () => [
-      await peerSettings(this.client(flags), [args.peer]),
-      moved?.exports ?? [],
-    ])
+    this.reportChange()
     const change = { type: 'peer_state' as const, peer: args.peer, state: 'draining' as const }
     const to = flags['exports-to']
     const move =

@@ -7,7 +7,6 @@ import {
   exportsToFlags,
   formatAddresses,
 } from '../../cli/export-moves.ts'
-import { peerSettings } from '../../cli/observed.ts'
 import { sleep } from '../../common/clock.ts'
 import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
@@ -67,7 +66,7 @@ export default class PeerMaintenance extends ShoalCommand {
         (action, name) => this.confirmDestructive(action, name, flags),
       ))
     if (flags.wait) await this.#awaitResync(api, args.peer)
-    await this.observe(() => peerSettings(api, [args.peer]))
+    this.reportChange()
     const body = { for_ms, force: flags.force }
     const peer = await api.call('peer.maintenance', { params, body })
     const moved = move ? await move() : undefined

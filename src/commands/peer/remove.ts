@@ -2,7 +2,6 @@ import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import { ChangeCommand, changeFlags, describeRisks, tryForecast } from '../../cli/change-command.ts'
 import { describeReplicas } from '../../cli/format/resources.ts'
-import { peerSettings } from '../../cli/observed.ts'
 import { ifExistsFlag } from '../../cli/repeatable.ts'
 import { poll } from '../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
@@ -40,7 +39,7 @@ export default class PeerRemove extends ChangeCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PeerRemove)
     const api = this.client(flags)
-    await this.observe(() => peerSettings(api, [args.peer]))
+    this.reportChange()
     const params = { name: args.peer }
     const found = await api.call('peer.show', { params })
     const change = { type: 'peer_state', peer: args.peer, state: 'out' } as const

@@ -2,7 +2,6 @@ import { Args, Flags } from '@oclif/core'
 import type { CallInput } from '../../api/client.ts'
 import { ChangeCommand, type ChangeValues, changeFlags } from '../../cli/change-command.ts'
 import { formatGrants } from '../../cli/format/resources.ts'
-import { peerSettings } from '../../cli/observed.ts'
 import { grantFlags, parseGrantFlags } from '../../cli/parse/grant-flags.ts'
 import { parseNames, parsePairs } from '../../cli/parse/lists.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -78,7 +77,7 @@ export default class PeerSet extends ChangeCommand {
       rack: domains.get('rack') ?? null,
       zone: domains.get('zone') ?? null,
     }
-    await this.observe(() => peerSettings(this.client(flags), change.peers))
+    this.reportChange()
     await this.change(change, flags, `updated ${args.peers}`)
   }
 
@@ -96,7 +95,7 @@ export default class PeerSet extends ChangeCommand {
       throw new ShoalError('usage', 'nothing to change', { next: 'add --project or --volume' })
     const api = this.client(flags)
     const params = { name }
-    await this.observe(async () => (await api.call('peer.show', { params })).grants)
+    this.reportChange()
     const peer = await api.call('peer.set_access', { params, body })
     this.print(flags.json, peer, () => `grants of ${name}: ${formatGrants(peer.grants ?? [])}`)
   }
@@ -106,8 +105,7 @@ export default class PeerSet extends ChangeCommand {
       throw new ShoalError('usage', '--iscsi-portal takes exactly one peer, and has no dry run')
     const api = this.client(flags)
     const params = { name }
-    const portals = () => api.call('portal.list')
-    await this.observe(async () => (await portals()).find(one => one.peer === name)?.address)
+    this.reportChange()
     if (address === 'none') {
       await api.call('portal.remove', { params })
       return this.print(flags.json, { removed: name }, () => `${name} has no iSCSI portal`)

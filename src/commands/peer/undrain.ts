@@ -1,6 +1,5 @@
 import { Args } from '@oclif/core'
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
-import { peerSettings } from '../../cli/observed.ts'
 
 export default class PeerUndrain extends ChangeCommand {
   static override summary = 'Cancel the drain of a peer and let it receive data again'
@@ -10,7 +9,7 @@ export default class PeerUndrain extends ChangeCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PeerUndrain)
-    await this.observe(() => peerSettings(this.client(flags), [args.peer]))
+    this.reportChange()
     const change = { type: 'peer_state' as const, peer: args.peer, state: 'in' as const }
     await this.change(change, flags, `peer ${args.peer} is in`)
   }

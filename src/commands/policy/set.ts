@@ -3,7 +3,6 @@ import type { ClientValues } from '../../cli/base-command.ts'
 import { ChangeCommand, changeFlags, type PolicyChange } from '../../cli/change-command.ts'
 import type { ConfirmValues } from '../../cli/confirm.ts'
 import { renderFields } from '../../cli/format/output.ts'
-import { observedPolicy } from '../../cli/observed.ts'
 import { domains, parseDomainLimits } from '../../cli/parse/domain-limits.ts'
 import { diskLabelFlag, parseNames } from '../../cli/parse/lists.ts'
 import { settingFlags } from '../../cli/parse/setting-flags.ts'
@@ -90,7 +89,7 @@ export default class PolicySet extends ChangeCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PolicySet)
-    await this.observe(() => observedPolicy(this.client(flags), args.name))
+    this.reportChange()
     const change: PolicyChange = {
       name: flags.rename ?? null,
       copies: flags.replicas ?? null,

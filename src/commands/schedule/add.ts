@@ -144,7 +144,7 @@ export default class ScheduleAdd extends ShoalCommand {
     const text = `${formatAction(set)} every ${formatTiming(set)}, of ${volumes}`
     this.print(
       flags.json,
-      set,
+      { ...set, changed: set.changed },
       () => `schedule ${set.name}${set.changed ? '' : ' is unchanged'}: ${text}`,
     )
     if (isDryRun && name === undefined && set.target !== null && !flags.json)

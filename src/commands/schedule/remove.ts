@@ -29,7 +29,7 @@ export default class ScheduleRemove extends ShoalCommand {
     const [api, { name }] = [this.client(flags), args]
     const unfinished = await this.#unfinishedBackups(api, name)
     const result = await this.#remove(api, name)
-    this.print(flags.json, result, () =>
+    this.print(flags.json, { ...result, changed: result.changed }, () =>
       result.changed ? `removed schedule ${name}` : `there is no schedule ${name}`,
     )
     if (unfinished.length > 0) {

@@ -50,12 +50,7 @@ export default class ServiceSet extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ServiceSet)
-    await this.observe(async () => {
-      const shown = await this.client(flags).call('service.show', { params: args })
-      const { state, serving_peer, probe, unsupervised_until } = shown
-      const peers = shown.peers.map(one => one.name)
-      return { enabled: state !== 'disabled', serving_peer, peers, probe, unsupervised_until }
-    })
+    this.reportChange()
     const change = {
       add_peers: flags['add-peer'] ?? [],
       remove_peers: flags['remove-peer'] ?? [],

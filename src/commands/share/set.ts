@@ -1,7 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatShare } from '../../cli/format/shares.ts'
-import { shareSettings } from '../../cli/observed.ts'
 import { listFlag } from '../../cli/parse/iscsi-flags.ts'
 import { shareAccessFlags } from '../../cli/parse/share-flags.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -38,7 +37,7 @@ export default class ShareSet extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ShareSet)
-    await this.observe(() => shareSettings(this.client(flags), args.name))
+    this.reportChange()
     const change = {
       networks: flags.allow ?? [],
       read_only_networks: flags['allow-read-only'] ?? [],

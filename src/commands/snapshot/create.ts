@@ -1,6 +1,5 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { snapshotSettings } from '../../cli/observed.ts'
 import { ifAbsentFlag } from '../../cli/repeatable.ts'
 import { parsePositiveDuration } from '../../common/duration.ts'
 import { parseLabels } from '../../common/labels.ts'
@@ -49,7 +48,7 @@ export default class SnapshotCreate extends ShoalCommand {
 
   async run(): Promise<void> {
     const { argv, flags } = await this.parse(SnapshotCreate)
-    await this.observe(() => snapshotSettings(this.client(flags), argv as string[]))
+    this.reportChange()
     const toMs = (text?: string) => (text === undefined ? null : parsePositiveDuration(text))
     const created = await this.client(flags).call('snapshot.create', {
       body: {

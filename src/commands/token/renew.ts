@@ -1,6 +1,5 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { named } from '../../cli/repeatable.ts'
 import { defaults } from '../../common/defaults.ts'
 import { parsePositiveDuration } from '../../common/duration.ts'
 
@@ -26,7 +25,7 @@ export default class TokenRenew extends ShoalCommand {
       body: { ttl_ms: parsePositiveDuration(flags.ttl) },
     }
     const api = this.client(flags)
-    await this.observe(async () => (await named(api.call('token.list'), args.name))?.expires_at)
+    this.reportChange()
     const token = await api.call('token.renew', request)
     this.print(flags.json, token, () => `token ${token.name} expires at ${token.expires_at}`)
   }

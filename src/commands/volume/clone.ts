@@ -1,6 +1,5 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { volumeIds } from '../../cli/observed.ts'
 import { settingFlags } from '../../cli/parse/setting-flags.ts'
 import { ifAbsentFlag } from '../../cli/repeatable.ts'
 import { parseLabels } from '../../common/labels.ts'
@@ -51,7 +50,7 @@ export default class VolumeClone extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, argv, flags } = await this.parse(VolumeClone)
-    await this.observe(() => volumeIds(this.client(flags), argv.slice(1) as string[]))
+    this.reportChange()
     const operation = isSnapshotName(args.snapshot) ? 'volume.clone' : 'volume.clone_current'
     const clones = await this.client(flags).call(operation, {
       params: { name: args.snapshot },

@@ -1,7 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatVolume } from '../../cli/format/resources.ts'
-import { observedVolume } from '../../cli/observed.ts'
 import { settingFlags } from '../../cli/parse/setting-flags.ts'
 import { ifAbsentFlag } from '../../cli/repeatable.ts'
 import { checkCompressible } from '../../common/compressible.ts'
@@ -57,7 +56,7 @@ export default class VolumeCreate extends ShoalCommand {
     const settings = parseSettings(volumeSettings, flags)
     checkCompressible({ ...settings, encrypt: flags.encrypt })
     const api = this.client(flags)
-    await this.observe(() => observedVolume(api, args.name))
+    this.reportChange()
     const volume = await api.call('volume.create', {
       body: {
         name: args.name,

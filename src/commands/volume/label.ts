@@ -2,7 +2,6 @@ import { Args } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatVolume } from '../../cli/format/resources.ts'
 import { formatSnapshot } from '../../cli/format/snapshots.ts'
-import { observedVolume, snapshotSettings } from '../../cli/observed.ts'
 import { parseLabelChanges, removeLabelFlag } from '../../cli/parse/driver-flags.ts'
 import { isSnapshotName } from '../../common/names.ts'
 
@@ -30,11 +29,11 @@ export default class VolumeLabel extends ShoalCommand {
     const labels = parseLabelChanges(argv.slice(1) as string[], flags.remove)
     const input = { params: { name: args.name }, body: { labels } }
     if (isSnapshotName(args.name)) {
-      await this.observe(() => snapshotSettings(api, [args.name]))
+      this.reportChange()
       const snapshot = await api.call('snapshot.label', input)
       return this.print(flags.json, snapshot, () => formatSnapshot(snapshot))
     }
-    await this.observe(() => observedVolume(api, args.name))
+    this.reportChange()
     const volume = await api.call('volume.label', input)
     this.print(flags.json, volume, () => formatVolume(volume))
   }

@@ -5,7 +5,6 @@ import { confirmFlags, ifIdFlag, ShoalCommand } from '../../cli/base-command.ts'
 import type { ConfirmValues } from '../../cli/confirm.ts'
 import { awaitDeviceGrowth } from '../../cli/device-growth.ts'
 import { formatVolume } from '../../cli/format/resources.ts'
-import { observedVolume } from '../../cli/observed.ts'
 import type { ShoalError } from '../../common/errors.ts'
 import { describeOversize } from '../../common/pool-size.ts'
 import { formatSize, parseNewSize } from '../../common/units.ts'
@@ -42,7 +41,7 @@ export default class VolumeResize extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(VolumeResize)
     const api = this.client(flags)
-    await this.observe(() => observedVolume(api, args.name))
+    this.reportChange()
     const params = { name: args.name }
     const before = await api.call('volume.show', { params, query: { usage: false, current: true } })
     const size = await parseNewSize(args.size, async () => before.size)

@@ -4,6 +4,7 @@
 import { Type } from 'typebox'
 import {
   LimitsSchema,
+  Model,
   Nullable,
   OvercommitLimit,
   SettingsOf,
@@ -14,7 +15,7 @@ import { GrantSchema } from './projects/schemas.ts'
 import type { DisplayState } from './views.ts'
 
 /** The schema of `PeerView`. */
-export const PeerSchema = Type.Object({
+export const PeerSchema = Model('Peer', {
   name: Type.String(),
   id: Type.Integer(),
   state: Type.Unsafe<DisplayState>(Type.String()),

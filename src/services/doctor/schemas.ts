@@ -2,10 +2,10 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
-import { Nullable } from '../../common/schemas.ts'
+import { Model, Nullable } from '../../common/schemas.ts'
 
 /** The schema of `CheckView`. */
-export const CheckSchema = Type.Object({
+export const CheckSchema = Model('DoctorCheck', {
   name: Type.String(),
   result: Type.Enum(['ok', 'note', 'warn', 'error']),
   message: Type.String(),

@@ -3,10 +3,10 @@
 
 import { Type } from 'typebox'
 import { roles } from '../../common/roles.ts'
-import { Nullable } from '../../common/schemas.ts'
+import { Model, Nullable } from '../../common/schemas.ts'
 
 /** The schema of `RemoteApiView`. */
-export const RemoteApiSchema = Type.Object({
+export const RemoteApiSchema = Model('RemoteApi', {
   urls: Type.Array(Type.String(), { description: 'empty unless the API is being served' }),
   ca: Nullable(
     Type.String({
@@ -17,7 +17,7 @@ export const RemoteApiSchema = Type.Object({
 })
 
 /** The schema of `AuthorityView`. */
-export const AuthoritySchema = Type.Object({
+export const AuthoritySchema = Model('Authority', {
   key: Type.String({ description: 'the public key, in hexadecimal' }),
   rotated_at: Nullable(Type.String()),
   exposed_to: Type.Array(Type.String(), { description: 'removed peers that may know the key' }),

@@ -9,6 +9,7 @@ import { ShoalError } from '../../common/errors.ts'
 import { labelsMax, serialLabel } from '../../common/labels.ts'
 import { isSnapshotName } from '../../common/names.ts'
 import { refuseUnfinishedMove } from '../../common/unfinished-moves.ts'
+import { noteChange } from '../../data/change-watch.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { CreatedExport, CreateExportParams, TlsExportParams } from '../../data/protocol.ts'
 import {
@@ -335,7 +336,10 @@ export class Exports {
   async #request(request: CreateExportParams) {
     const { volume } = request
     try {
-      return await this.#cluster.data.request('export.create', request)
+      const { exports } = await this.#cluster.state()
+      const created = await this.#cluster.data.request('export.create', request)
+      if (!exports.some(one => one.id === created.export_id)) noteChange()
+      return created
     } catch (thrown) {
       if (!isAttachedElsewhere(thrown)) throw thrown
       this.#cluster.invalidate()

@@ -2,7 +2,7 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
-import { LimitsSchema, Nullable, SettingsOf, SnapshotLimit } from '../../common/schemas.ts'
+import { LimitsSchema, Model, Nullable, SettingsOf, SnapshotLimit } from '../../common/schemas.ts'
 import { volumeSettings } from '../../common/settings/volume.ts'
 import { absenceCauses } from './redundancy.ts'
 
@@ -19,7 +19,7 @@ export const BenchSchema = Type.Object({
 })
 
 /** The schema of `CompressionView`. */
-export const CompressionSchema = Type.Object({
+export const CompressionSchema = Model('Compression', {
   volume: Type.String(),
   compressed: Type.Boolean(),
   used: Nullable(Type.Integer({ description: 'bytes without redundancy; null if not measured' })),
@@ -31,14 +31,14 @@ export const CompressionSchema = Type.Object({
 })
 
 /** The schema of `SchemeView`. */
-export const SchemeSchema = Type.Object({
+export const SchemeSchema = Model('Scheme', {
   policy: Type.String(),
   redundancy: Type.String(),
   tolerates: Type.Integer({ description: 'replicas or shards of a block that can be lost' }),
 })
 
 /** The schema of `ConversionView`. */
-export const ConversionSchema = Type.Object({
+export const ConversionSchema = Model('Conversion', {
   volume: Type.String(),
   from: SchemeSchema,
   to: SchemeSchema,
@@ -46,7 +46,8 @@ export const ConversionSchema = Type.Object({
     description: 'while it is running, the task convert-VOLUME shows the progress',
   }),
   space: Nullable(
-    Type.Object(
+    Model(
+      'SpaceNeed',
       { needed: Type.Integer(), available: Type.Integer() },
       {
         description: 'bytes to copy, and the room for them; null if the change had started before',
@@ -103,7 +104,7 @@ export const PolicyRecoverySchema = Type.Object({
 export const LabelsSchema = Type.Record(Type.String(), Type.String())
 
 /** The schema of `DeletedVolumeView`. */
-export const DeletedVolumeSchema = Type.Object({
+export const DeletedVolumeSchema = Model('DeletedVolume', {
   name: Type.String({ description: 'NAME~ID, which is unique' }),
   former_name: Type.String(),
   id: Type.Integer(),
@@ -141,7 +142,7 @@ export const RedundancySchema = Type.Object({
   ),
 })
 
-const ScrubResult = Type.Object({
+const ScrubResult = Model('ScrubResult', {
   blocks: Type.Integer({ description: 'blocks read and verified' }),
   bad: Type.Integer({ description: 'corrupt blocks' }),
   repaired: Type.Integer(),
@@ -151,13 +152,14 @@ const ScrubResult = Type.Object({
 })
 
 /** The schema of `DiskScrubView`. */
-export const DiskScrubSchema = Type.Object({
+export const DiskScrubSchema = Model('DiskScrub', {
   disk: Type.Integer(),
   peer: Type.String(),
   /** What the scrub has found on this disk, or null until the disk has finished. */
   result: Nullable(ScrubResult),
   running: Nullable(
-    Type.Object(
+    Model(
+      'ScrubProgress',
       {
         done: Type.Integer({ description: 'bytes' }),
         total: Type.Integer({ description: 'bytes' }),
@@ -172,7 +174,7 @@ export const DiskScrubSchema = Type.Object({
 })
 
 /** The schema of `ScrubView`. */
-export const ScrubSchema = Type.Object({
+export const ScrubSchema = Model('Scrub', {
   id: Type.Integer(),
   asked_at: Type.String(),
   is_done: Type.Boolean(),
@@ -180,11 +182,11 @@ export const ScrubSchema = Type.Object({
 })
 
 /** The schema of `CheckView`. */
-export const CheckSchema = Type.Object({
+export const CheckSchema = Model('DiskCheck', {
   /** ID of the check. If none was specified, the ID of whichever scrub is running. */
   id: Nullable(Type.Integer()),
   running: Nullable(
-    Type.Object({
+    Model('ScrubProgress', {
       done: Type.Integer({ description: 'bytes' }),
       total: Type.Integer({ description: 'bytes' }),
       bad_blocks: Type.Integer(),
@@ -195,7 +197,7 @@ export const CheckSchema = Type.Object({
 })
 
 /** The schema of `AttachmentView`. */
-export const AttachmentSchema = Type.Object({
+export const AttachmentSchema = Model('Attachment', {
   peer: Type.String(),
   via: Type.String(),
   read_only: Type.Boolean(),
@@ -204,17 +206,17 @@ export const AttachmentSchema = Type.Object({
 })
 
 /** A snapshot schedule of a volume. */
-export const ScheduleSchema = Type.Object({
+export const ScheduleSchema = Model('SnapshotSchedule', {
   volume: Type.String(),
   every_ms: Type.Integer(),
-  keep: Type.Array(Type.Object({ period_ms: Type.Integer(), count: Type.Integer() }), {
+  keep: Type.Array(Model('RetentionTier', { period_ms: Type.Integer(), count: Type.Integer() }), {
     description: 'each tier keeps the first snapshot of the latest `count` periods that have one',
   }),
   lock_ms: Nullable(Type.Integer({ description: 'the time for which each snapshot is locked' })),
 })
 
 /** An NBD export. `uri` is the address that clients connect to. */
-export const ExportSchema = Type.Object({
+export const ExportSchema = Model('Export', {
   id: Type.Integer(),
   volume: Type.String(),
   peer: Type.String(),
@@ -225,7 +227,7 @@ export const ExportSchema = Type.Object({
 })
 
 /** A name that is reserved for the old clients of a volume or a snapshot. */
-export const ReservedNameSchema = Type.Object({
+export const ReservedNameSchema = Model('ReservedName', {
   name: Type.String(),
   kind: Type.Enum(['nbd', 'iscsi', 'share']),
   owner_id: Type.Integer({ description: 'the ID of the volume or the snapshot that may use it' }),
@@ -233,7 +235,7 @@ export const ReservedNameSchema = Type.Object({
 })
 
 /** A volume. */
-export const VolumeSchema = Type.Object({
+export const VolumeSchema = Model('Volume', {
   name: Type.String(),
   id: Type.Integer(),
   size: Type.Integer({ description: 'bytes' }),

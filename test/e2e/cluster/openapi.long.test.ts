@@ -1,4 +1,4 @@
-// Sends requests that schemathesis generates from the committed OpenAPI document to a real peer.
+// Sends requests that schemathesis generates from the complete OpenAPI document to a real peer.
 // None may cause a server error, and every reply must match the document.
 //
 // SHOAL_OPENAPI_PATHS is a regular expression that selects some paths, to repeat a failure quickly.
@@ -7,7 +7,7 @@ import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { openApiPath } from '../../../scripts/endpoint-table.ts'
+import { renderOpenApi } from '../../../scripts/endpoint-table.ts'
 import { packageRoot } from '../../../src/common/version.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { preparePackages } from '../../vm/guest.ts'
@@ -76,6 +76,8 @@ test('schemathesis finds no server error and no undocumented reply', async () =>
   const create = ['token', 'create', 'fuzzer', '--role', 'admin']
   const { token } = await demo.json<{ token: string }>('p1', ...create)
   writeFileSync(join(dir, 'schemathesis.toml'), settings)
+  const openApiPath = join(dir, 'openapi.json')
+  writeFileSync(openApiPath, await renderOpenApi(true))
   const args = [
     ...['run', openApiPath, '--url', url, '--tls-verify', ca_file],
     // A generated peer name would end nearly every request before it reaches its route.

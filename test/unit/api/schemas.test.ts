@@ -1,13 +1,13 @@
 // Tests the schemas of the REST routes.
-import { readFileSync } from 'node:fs'
 import { AjvCompiler } from '@fastify/ajv-compiler'
 import Type from 'typebox'
 import { test } from 'uvu'
 import * as assert from 'uvu/assert'
-import { openApiPath } from '../../../scripts/endpoint-table.ts'
 import { routes } from '../../../src/api/contract.ts'
 import { compileSerializer, customOptions } from '../../../src/api/lazy-schemas.ts'
 import { Nullable } from '../../../src/api/routes/schemas.ts'
+import { createServer } from '../../../src/api/server.ts'
+import type { Services } from '../../../src/api/services.ts'
 
 // Schemas are compiled lazily, so a daemon would detect an invalid one only on first use.
 test('the schemas of every route compile', () => {
@@ -29,7 +29,7 @@ test('a reply keeps its nulls, and only the fields of its schema', () => {
   assert.is(serialize(reply), '{"list":[null,{"name":null},{"name":"a"}],"count":null}')
 })
 
-test('every string, list and map of a request has a bound', () => {
+test('every string, list and map of a request has a bound', async () => {
   const unbounded: string[] = []
   const visit = (node: unknown, path: string): void => {
     if (typeof node !== 'object' || node === null) return
@@ -44,8 +44,9 @@ test('every string, list and map of a request has a bound', () => {
     for (const [key, child] of Object.entries(node))
       if (key !== 'responses') visit(child, `${path} ${key}`)
   }
-  // Another test checks that the committed document is that of the routes.
-  visit(JSON.parse(readFileSync(openApiPath, 'utf8')).paths, '')
+  const app = await createServer({} as Services, '0')
+  await app.ready()
+  visit(app.swagger().paths, '')
   assert.equal(unbounded, [])
 })
 

@@ -65,7 +65,7 @@ const mutated: [Mutant, string, string][] = [
   ['ReadsForgotten', 'token.create project', 'project.delete'],
   ['ReadsForgotten', 'volume.create', 'project.set volumes_max'],
   ['ReferencesUnchecked', 'policy.delete', 'project.set policies'],
-  ['ReferencesUnchecked', 'backup_target.remove', 'backup.schedule'],
+  ['ReferencesUnchecked', 'backup_target.remove', 'backup.schedule keep_ms'],
 ]
 for (const [mutant, held, other] of mutated) {
   test(`${held} needs its protection from ${other}`, async () => {

@@ -2,20 +2,20 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
-import { Nullable } from '../../../common/schemas.ts'
+import { Model, Nullable } from '../../../common/schemas.ts'
 import { peerLossOutcomes } from './peer-loss.ts'
 
 const Fill = Type.Number({ description: 'used fraction of the data capacity, from 0 to 1' })
 
 /** The schema of `LimitingDisk`. */
-export const LimitingDiskSchema = Type.Object({
+export const LimitingDiskSchema = Model('LimitingDisk', {
   disk: Type.Integer(),
   peer: Type.String(),
   fill: Fill,
 })
 
 /** The schema of `DiskCapacity`. */
-export const DiskCapacitySchema = Type.Object({
+export const DiskCapacitySchema = Model('DiskCapacity', {
   id: Type.Integer(),
   peer: Type.String(),
   /** The recorded state, or `down` if the disk should serve I/O but does not. */
@@ -28,7 +28,7 @@ export const DiskCapacitySchema = Type.Object({
 })
 
 /** The schema of `PeerLoss`. */
-export const PeerLossSchema = Type.Object({
+export const PeerLossSchema = Model('PeerLoss', {
   outcome: Type.Enum([...peerLossOutcomes]),
   /** The name of the peer whose replicas would not fit. */
   peer: Nullable(Type.String()),

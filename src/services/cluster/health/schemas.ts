@@ -2,7 +2,7 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
-import { Nullable } from '../../../common/schemas.ts'
+import { Model, Nullable } from '../../../common/schemas.ts'
 import { faultKinds, outcomes } from '../../../common/survival.ts'
 import { LimitingDiskSchema } from '../capacity/schemas.ts'
 import { TaskSchema } from '../tasks/schemas.ts'
@@ -20,7 +20,7 @@ export const availableFields = {
 
 const Outcome = Type.Enum(outcomes)
 
-const SurvivalSchema = Type.Object({
+const SurvivalSchema = Model('Survival', {
   fault: Type.Enum(faultKinds),
   outcome: Outcome,
   critical: Type.Array(
@@ -38,7 +38,7 @@ const SurvivalSchema = Type.Object({
 })
 
 /** The schema of `StatusView`. */
-export const StatusSchema = Type.Object({
+export const StatusSchema = Model('Status', {
   health: Health,
   summary: Type.Object(
     {
@@ -51,7 +51,7 @@ export const StatusSchema = Type.Object({
   ),
   /** The health findings. One with the severity `ok` is only a notice. */
   reasons: Type.Array(
-    Type.Object({
+    Model('Finding', {
       code: Type.String(),
       severity: Health,
       message: Type.String(),

@@ -2,18 +2,18 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
-import { Nullable } from '../../../common/schemas.ts'
+import { Model, Nullable } from '../../../common/schemas.ts'
 import { exposedKinds } from './exposure.ts'
 
 /** The schema of `Stopping`. */
-export const StoppingSchema = Type.Object({
+export const StoppingSchema = Model('Stopping', {
   cluster: Type.String(),
   peer: Type.String(),
   volumes: Type.Array(Type.String(), { description: 'those that are attached on the peer' }),
 })
 
 /** The schema of `TimeView`. */
-export const TimeSchema = Type.Object({
+export const TimeSchema = Model('ClusterTime', {
   cluster: Type.String(),
   time: Type.String(),
   confirmed: Type.Boolean({ description: 'a majority of the clocks agrees with the time' }),
@@ -25,7 +25,7 @@ export const TimeSchema = Type.Object({
 })
 
 /** The schema of `StepView`. */
-export const StepSchema = Type.Object({
+export const StepSchema = Model('TimeStep', {
   cluster: Type.String(),
   by_ms: Type.Integer({ description: '0 if the clocks already agree with the cluster time' }),
   time: Type.String({ description: 'the cluster time after the step' }),
@@ -36,7 +36,7 @@ export const StepSchema = Type.Object({
 })
 
 /** The schema of `ExposedItem`. */
-export const ExposedItemSchema = Type.Object({
+export const ExposedItemSchema = Model('ExposedItem', {
   kind: Type.Enum(exposedKinds),
   knows_secret: Type.Boolean({
     description: 'if false, it could only have added or changed them',
@@ -46,14 +46,14 @@ export const ExposedItemSchema = Type.Object({
 })
 
 /** The schema of `ExposureView`. */
-export const ExposureSchema = Type.Object({
+export const ExposureSchema = Model('Exposure', {
   peer: Type.String(),
   is_member: Type.Boolean({ description: 'if false, the peer counts as a voter with disks' }),
   items: Type.Array(ExposedItemSchema),
 })
 
 /** The schema of `JoinTokenView`. */
-export const JoinTokenSchema = Type.Object({
+export const JoinTokenSchema = Model('JoinToken', {
   id: Type.String(),
   state: Type.Enum(['open', 'used', 'expired']),
   expires_at: Type.String(),
@@ -61,7 +61,7 @@ export const JoinTokenSchema = Type.Object({
 })
 
 /** The schema of `LeavingView`. */
-export const LeavingSchema = Type.Object({
+export const LeavingSchema = Model('Leaving', {
   /** Name of the cluster. */
   cluster: Type.String(),
   cluster_id: Type.String(),
@@ -73,7 +73,7 @@ export const AddressWarning = Type.Optional(
 )
 
 /** The schema of `JoinedView`. */
-export const JoinedSchema = Type.Object({
+export const JoinedSchema = Model('Membership', {
   cluster_id: Type.String(),
   peer_id: Type.Integer(),
   peer: Type.String(),

@@ -1,9 +1,10 @@
 // The schemas of the views in this folder, with which the API serializes its replies. The services
 // derive their types from them, with imports of types only.
 import { Type } from 'typebox'
+import { Model } from '../../../common/schemas.ts'
 
 /** The schema of `GrantView`. */
-export const GrantSchema = Type.Object({
+export const GrantSchema = Model('Grant', {
   kind: Type.Enum(['project', 'volume']),
   /**
    * The name of the granted project or volume. The restricted client itself knows a project only by

@@ -2,11 +2,12 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
-import { Nullable } from '../../../common/schemas.ts'
+import { Model, Nullable } from '../../../common/schemas.ts'
 import { delayCauses } from './delay.ts'
 
 /** The schema of `Delay`. */
-export const DelaySchema = Type.Object(
+export const DelaySchema = Model(
+  'Delay',
   {
     cause: Type.Enum([...delayCauses], { description: 'the largest part; `disk` is a single one' }),
     limit_us: Type.Integer({ description: 'the wait at the limits of the volume' }),
@@ -20,7 +21,7 @@ export const DelaySchema = Type.Object(
 const Microseconds = Nullable(Type.Integer({ description: 'microseconds' }))
 
 /** The schema of `Rate`. */
-export const RateSchema = Type.Object({
+export const RateSchema = Model('IoRate', {
   iops: Type.Number(),
   bytes_per_second: Type.Integer(),
   mean_us: Microseconds,
@@ -40,7 +41,7 @@ export const ioFields = {
 }
 
 /** The schema of `DiskLoad`. */
-export const DiskLoadSchema = Type.Object({
+export const DiskLoadSchema = Model('DiskLoad', {
   id: Type.Integer(),
   peer: Type.String(),
   write_bytes_per_second: Type.Integer(),
@@ -51,8 +52,8 @@ export const DiskLoadSchema = Type.Object({
 })
 
 /** The schema of `StatsView`. */
-export const StatsSchema = Type.Object({
-  total: Type.Object(ioFields),
+export const StatsSchema = Model('Stats', {
+  total: Model('Io', ioFields),
   volumes: Type.Array(
     Type.Object({
       name: Type.String(),

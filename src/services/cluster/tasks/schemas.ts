@@ -2,10 +2,10 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
-import { Nullable } from '../../../common/schemas.ts'
+import { Model, Nullable } from '../../../common/schemas.ts'
 
 /** A background task. `done` and `total` are in `unit`. */
-export const TaskSchema = Type.Object({
+export const TaskSchema = Model('Task', {
   id: Type.String(),
   kind: Type.String(),
   /** Such as `running`, `queued`, `paused`, `blocked`, or `no_space` for movement that does not fit. */

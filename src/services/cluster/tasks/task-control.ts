@@ -74,7 +74,7 @@ export class TaskControl {
       return this.show(rebalanceId)
     }
     const target = pausableTask(await this.#cluster.state(), task)
-    await this.#cluster.change({ type: 'pause_task', task: target, is_paused: isPaused })
+    await this.#cluster.change(() => ({ type: 'pause_task', task: target, is_paused: isPaused }))
     // A sweep that was nearly complete may have finished meanwhile.
     return this.show(target.kind === 'rebuild' ? rebuildId : id).catch(thrown => {
       if (!(thrown instanceof ShoalError && thrown.code === 'not_found')) throw thrown

@@ -2,10 +2,10 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
-import { Nullable } from '../../../common/schemas.ts'
+import { Model, Nullable } from '../../../common/schemas.ts'
 
 /** The schema of `AlertTargetView`. */
-export const AlertTargetSchema = Type.Object({
+export const AlertTargetSchema = Model('AlertTarget', {
   name: Type.String(),
   kind: Type.Enum(['webhook', 'smtp']),
   destination: Type.String({ description: 'the server and the recipients, without secrets' }),

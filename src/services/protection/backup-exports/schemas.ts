@@ -1,10 +1,10 @@
 // The schema of the view in this folder, with which the API serializes its replies.
 
 import { Type } from 'typebox'
-import { Nullable } from '../../../common/schemas.ts'
+import { Model, Nullable } from '../../../common/schemas.ts'
 
 /** The schema of `BackupExportView`. */
-export const BackupExportSchema = Type.Object({
+export const BackupExportSchema = Model('BackupExport', {
   id: Type.String(),
   backup: Type.String({ description: 'TARGET/VOLUME@SNAPSHOT' }),
   peer: Type.String({ description: 'the peer that serves it' }),

@@ -50,7 +50,10 @@ export interface NewSchedule extends Retention {
 }
 
 /** A schedule, with its defaults filled in. */
-export type ScheduleView = Required<NewSchedule> & { full_every_ms: number }
+export type ScheduleView = Required<NewSchedule> & {
+  full_every_ms: number
+  keep: Required<Retention>['tiers']
+}
 
 /** The backups of one volume to one target. */
 export interface BackupJobView extends JobView {
@@ -109,9 +112,11 @@ export function destinationOf(
 }
 
 function scheduleView({ tiers, keep_min, ...rest }: BackupSchedule): ScheduleView {
+  const longer = (tiers ?? []).map(([period_ms, count]) => ({ period_ms, count }))
   return {
     ...rest,
-    tiers: (tiers ?? []).map(([period_ms, count]) => ({ period_ms, count })),
+    keep: [{ period_ms: rest.every_ms, count: Math.ceil(rest.keep_ms / rest.every_ms) }, ...longer],
+    tiers: longer,
     keep_min: keep_min ?? defaultKeepMin,
   }
 }

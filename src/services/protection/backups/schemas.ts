@@ -2,11 +2,11 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
-import { Nullable } from '../../../common/schemas.ts'
+import { Model, Nullable } from '../../../common/schemas.ts'
 import { OtherSideSchema } from '../mirrors/schemas.ts'
 
 /** The schema of `TargetView`. */
-export const TargetSchema = Type.Object({
+export const TargetSchema = Model('BackupTarget', {
   name: Type.String(),
   url: Type.String(),
   endpoint: Nullable(Type.String()),
@@ -21,10 +21,10 @@ export const TargetSchema = Type.Object({
   as_of: Nullable(Type.String({ description: 'the time at which it shows its bucket' })),
 })
 
-export const Ranges = Type.Array(Type.Object({ offset: Type.Integer(), length: Type.Integer() }))
+export const Ranges = Type.Array(Model('Range', { offset: Type.Integer(), length: Type.Integer() }))
 
 /** The schema of `VerifyView`. */
-export const VerifySchema = Type.Object({
+export const VerifySchema = Model('BackupVerification', {
   name: Type.String(),
   ok: Type.Boolean(),
   bytes: Type.Integer(),
@@ -51,7 +51,7 @@ export const ConfigurationSchema = Type.Object({
 })
 
 /** The latest rebuild of a lost cluster in this one. */
-export const ClusterRestoreSchema = Type.Object({
+export const ClusterRestoreSchema = Model('ClusterRestore', {
   state: Type.Enum(['running', 'stalled', 'incomplete', 'done'], {
     description: 'it is stalled while all remaining restores are failing; they are retried',
   }),
@@ -62,7 +62,8 @@ export const ClusterRestoreSchema = Type.Object({
     { description: 'the first volumes and objects that need the operator' },
   ),
   error: Nullable(
-    Type.Object(
+    Model(
+      'Failure',
       { code: Type.String(), message: Type.String(), next: Nullable(Type.String()) },
       { description: 'why the latest attempt failed; the job retries by itself' },
     ),

@@ -2,7 +2,7 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
-import { Nullable, Strict } from '../../../common/schemas.ts'
+import { Model, Nullable, Strict } from '../../../common/schemas.ts'
 
 /** The role of one side of a mirror. */
 export const MirrorRoleSchema = Type.Enum(['primary', 'demoting', 'yielding', 'secondary'])
@@ -11,17 +11,20 @@ export const Count = Type.Integer({ minimum: 0, maximum: 2 ** 47 })
 
 export const Id = Type.String({ pattern: '^[0-9a-f]{32}$' })
 
-export const SummarySchema = Strict({
-  role: MirrorRoleSchema,
-  term: Count,
-  base: Nullable(Id),
-  current: Nullable(Id),
-})
+export const SummarySchema = Strict(
+  {
+    role: MirrorRoleSchema,
+    term: Count,
+    base: Nullable(Id),
+    current: Nullable(Id),
+  },
+  'MirrorSummary',
+)
 
 export const revision = Count
 
 /** The schema of `ReplicaReport`. */
-export const ReplicaReportSchema = Type.Object({
+export const ReplicaReportSchema = Model('ReplicaReport', {
   summary: SummarySchema,
   revision,
   /** The IDs of the recovery points from which this side can continue with only the changes. */
@@ -44,7 +47,7 @@ export const BeginReplySchema = Type.Object({
 })
 
 /** The schema of `RemoteView`. */
-export const RemoteSchema = Type.Object({
+export const RemoteSchema = Model('Remote', {
   name: Type.String(),
   cluster_id: Type.String(),
   urls: Type.Array(Type.String()),

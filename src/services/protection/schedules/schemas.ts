@@ -2,11 +2,11 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
-import { Nullable } from '../../../common/schemas.ts'
+import { Model, Nullable } from '../../../common/schemas.ts'
 import { coverageStates } from '../../../state/schedules/coverage.ts'
 
 /** The schema of `CoverageView`. */
-export const CoverageSchema = Type.Object({
+export const CoverageSchema = Model('Coverage', {
   volume: Type.String(),
   state: Type.Enum([...coverageStates], {
     description:

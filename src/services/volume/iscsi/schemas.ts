@@ -2,7 +2,7 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
-import { Nullable, Secret } from '../../../common/schemas.ts'
+import { Model, Nullable, Secret } from '../../../common/schemas.ts'
 
 export const Strings = Type.Array(Type.String())
 
@@ -19,7 +19,8 @@ export const hostFields = {
 }
 
 /** The schema of `Credentials`. */
-export const CredentialsSchema = Type.Object(
+export const CredentialsSchema = Model(
+  'HostCredentials',
   {
     user: Type.String(),
     secret: Secret(Type.String()),
@@ -34,7 +35,7 @@ export const CredentialsSchema = Type.Object(
 )
 
 /** The schema of `PortalView`. */
-export const PortalSchema = Type.Object({
+export const PortalSchema = Model('Portal', {
   peer: Type.String(),
   address: Type.String(),
   state: Type.Enum(['pending', 'listening', 'failed']),

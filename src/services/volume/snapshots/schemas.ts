@@ -2,11 +2,12 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
-import { Nullable } from '../../../common/schemas.ts'
+import { Model, Nullable } from '../../../common/schemas.ts'
 import { LabelsSchema } from '../schemas.ts'
 
 /** The schema of `VolumeSpace`. */
-export const VolumeSpaceSchema = Type.Object(
+export const VolumeSpaceSchema = Model(
+  'VolumeSpace',
   {
     used: Type.Integer(),
     live: Type.Integer({ description: 'what the volume would use without any snapshot' }),
@@ -18,7 +19,7 @@ export const VolumeSpaceSchema = Type.Object(
 )
 
 /** The schema of `SnapshotView`. */
-export const SnapshotSchema = Type.Object({
+export const SnapshotSchema = Model('Snapshot', {
   name: Type.String({ description: 'VOLUME@SNAPSHOT' }),
   volume: Type.String(),
   volume_id: Type.Integer({
