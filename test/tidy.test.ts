@@ -328,8 +328,8 @@ tidy('type names avoid the terms that the glossary excludes', () => {
 
 tidy('every source file is used', () => {
   const used = new Set(typescript.flatMap(importsOf).map(one => one.to))
-  // The entry points that bin/ and the console's page start.
-  const entries = ['src/cli/main.ts', 'src/clients/web/main.tsx']
+  // The entry points that bin/, an import and the console's page start.
+  const entries = ['src/cli/main.ts', 'src/images/reader-main.ts', 'src/clients/web/main.tsx']
   none(
     product
       .filter(file => !used.has(file.path) && !file.path.startsWith('src/commands/'))

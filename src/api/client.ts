@@ -10,12 +10,13 @@ import {
   endpoint,
   eventHeartbeatMs,
   eventStreamPath,
+  fileType,
   fillPath,
   isQuickRead,
   peerHeader,
 } from './endpoints.ts'
 import type { ShownObjects } from './shown-objects.ts'
-import { addressOf, connectionError, openRequest, type Server } from './transport.ts'
+import { addressOf, connectionError, openRequest, type Payload, type Server } from './transport.ts'
 
 export type { Server } from './transport.ts'
 
@@ -31,6 +32,8 @@ export interface CallInput<K extends EndpointName> {
   params?: Contract[K]['params']
   query?: Partial<Contract[K]['query']>
   body?: Contract[K]['body']
+  /** The body of a call to an endpoint that takes a file. */
+  file?: AsyncIterable<Buffer>
   /** Makes a change fail unless the volume or snapshot that it names has this ID. */
   ifId?: number | undefined
 }
@@ -121,7 +124,7 @@ export class ApiClient {
     const reply = await this.#send(
       method,
       fillPath(path, { ...input, ifId }),
-      input.body,
+      input.file ?? (input.body === undefined ? undefined : JSON.stringify(input.body)),
       timeoutMs,
     )
     if (reply.status >= 400) {
@@ -193,14 +196,15 @@ export class ApiClient {
   async #send(
     method: string,
     path: string,
-    body: unknown,
+    payload: Payload,
     timeoutMs: number | undefined,
   ): Promise<RawReply> {
-    const payload = body === undefined ? undefined : JSON.stringify(body)
     const signal = timeoutMs === undefined ? undefined : AbortSignal.timeout(timeoutMs)
     const headers = {
       ...(this.#peer !== undefined && { [peerHeader]: this.#peer }),
-      ...(payload && {
+      // A server that closes the connection during an upload would lose its own reply.
+      ...(typeof payload === 'object' && { 'content-type': fileType, connection: 'keep-alive' }),
+      ...(typeof payload === 'string' && {
         'content-type': 'application/json',
         'content-length': Buffer.byteLength(payload),
       }),

@@ -22,6 +22,7 @@ import { diskRoutes } from './routes/disks.ts'
 import { doctorRoutes } from './routes/doctor.ts'
 import { historyRoutes } from './routes/history.ts'
 import { identityRoutes } from './routes/identities.ts'
+import { importRoutes } from './routes/imports.ts'
 import { ioLimitRoutes } from './routes/io-limits.ts'
 import { iscsiRoutes } from './routes/iscsi.ts'
 import { keyRoutes } from './routes/keys.ts'
@@ -66,6 +67,7 @@ export const routes = {
   ...cacheRoutes,
   ...snapshotRoutes,
   ...transferRoutes,
+  ...importRoutes,
   ...mirrorRoutes,
   ...replicaRoutes,
   ...backupRoutes,

@@ -52,3 +52,6 @@ export const eventStreamPath = '/v1/events/stream'
 
 /** The interval at which the event stream sends a comment, so that clients detect a dead peer. */
 export const eventHeartbeatMs = 15_000
+
+/** The media type of an uploaded file. */
+export const fileType = 'application/octet-stream'

@@ -10,6 +10,7 @@ import type { ClusterState } from '../data/state.ts'
 import { fixedNames, withFixedNames } from '../state/id-precondition.ts'
 import { findSnapshot, findVolume } from '../state/lookups.ts'
 import { audited } from './access/audit.ts'
+import type { PeerChoice } from './access/forward.ts'
 import { refuseChangeAtOldLevel, refuseQueryAtOldLevel } from './access/old-level.ts'
 import { requireWithinProject } from './access/project-scope.ts'
 import { throwIfTokenEnded } from './access/request-signal.ts'
@@ -26,6 +27,7 @@ import { RepeatedRequests } from './repeated-requests.ts'
 import { withBounds } from './request-bounds.ts'
 import { withChanged, withPages } from './route-forms.ts'
 import type { Services } from './services.ts'
+import { acceptFiles, fileOf, fileSchema } from './uploads.ts'
 
 /** What a handler receives: the daemon's services and the validated request. */
 export interface RouteInput<P, Q, B> {
@@ -34,6 +36,8 @@ export interface RouteInput<P, Q, B> {
   params: P
   query: Q
   body: B
+  /** The body of a request to a route that `takesFile`. */
+  file?: AsyncIterable<Buffer> | undefined
   /** Aborts when the client disconnects, its token ends, or the reply has been sent. */
   signal: AbortSignal
 }
@@ -60,6 +64,10 @@ export interface Route<P = unknown, Q = unknown, B = unknown, R = unknown> {
    * are those of a backup target, so a witness does that too.
    */
   needsVoter?: boolean | 'no_witness'
+  /** Returns the name of the only peer that can run a request, so that other peers forward it there. */
+  runsOn?: PeerChoice
+  /** Whether the body is a file of any size. The handler reads it, and can first refuse the request. */
+  takesFile?: boolean
   params?: TSchema
   query?: TSchema
   body?: TSchema
@@ -79,6 +87,8 @@ interface Schemas<P, Q, B, R> {
   onlyAdds?: boolean
   isRepeated?: (input: RouteInput<In<P>, In<Q>, In<B>>) => Promise<boolean>
   needsVoter?: boolean | 'no_witness'
+  runsOn?: PeerChoice
+  takesFile?: boolean
   params?: P
   query?: Q
   body?: B
@@ -148,6 +158,7 @@ export type RouteTable = Record<string, Route<never, never, never, unknown>>
 /** Registers each route of `table` under its endpoint's method and path. */
 export function register(app: FastifyInstance, table: RouteTable, services: Services): void {
   const repeated = new RepeatedRequests(services.cluster)
+  acceptFiles(app)
   for (const [name, declared] of Object.entries(table) as [string, Route][]) {
     const { method, path } = parseEndpoint(declared.endpoint)
     const route = servedForm(name, declared)
@@ -161,6 +172,8 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
         role,
         operation: name,
         needsVoter: route.needsVoter ?? false,
+        runsOn: route.runsOn,
+        takesFile: route.takesFile ?? false,
         ...(isChange ? { change: name } : {}),
       },
       schema: {
@@ -173,6 +186,7 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
         ...(route.query ? { querystring: withBounds(route.query) } : {}),
         // A misspelled field must be an error, or its default would apply unnoticed.
         ...(route.body ? { body: { ...withBounds(route.body), additionalProperties: false } } : {}),
+        ...(route.takesFile && fileSchema),
         response: { 200: route.reply ?? { type: 'null' } },
       },
       preValidation: async request => {
@@ -193,7 +207,9 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
         await requireWithinProject({ services, caller }, name, request as NamingRequest)
         refuseSelectingLabels(caller, body)
         refuseSchedulingLabels(body)
-        const input = { services, caller, params, query, body: body ?? {}, signal: request.ended }
+        const signal = request.ended
+        const file = route.takesFile ? fileOf(request) : undefined
+        const input = { services, caller, params, query, body: body ?? {}, file, signal }
         try {
           const result = await (isChange
             ? runChange(route, input, request, repeated)

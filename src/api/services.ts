@@ -28,10 +28,12 @@ import type { PlacementService } from '../services/cluster/planning/placement-se
 import type { Policies } from '../services/cluster/policies/policies.ts'
 import type { GrantNames } from '../services/cluster/projects/grant-names.ts'
 import type { Projects } from '../services/cluster/projects/projects.ts'
+import type { DiskReplacements } from '../services/cluster/replacement/disk-replacements.ts'
 import type { Replacements } from '../services/cluster/replacement/replacements.ts'
 import type { ClusterChanges } from '../services/cluster/settings.ts'
 import type { Stats } from '../services/cluster/stats/stats.ts'
 import type { Movement } from '../services/cluster/tasks/movement.ts'
+import type { RecordedTasks } from '../services/cluster/tasks/recorded-tasks.ts'
 import type { TaskControl } from '../services/cluster/tasks/task-control.ts'
 import type { TaskView } from '../services/cluster/tasks/task-view.ts'
 import type { PeerView } from '../services/cluster/views.ts'
@@ -51,6 +53,7 @@ import type { UserTokens } from '../services/remote-api/sign-in/user-tokens.ts'
 import type { TokenWatch } from '../services/remote-api/token-watch.ts'
 import type { ApiTokens } from '../services/remote-api/tokens.ts'
 import type { SiteServices } from '../services/sites.ts'
+import type { TaskRunner } from '../services/tasks/task-runner.ts'
 import type { Bench } from '../services/volume/bench.ts'
 import type { Clones } from '../services/volume/clones.ts'
 import type { Compression } from '../services/volume/compression.ts'
@@ -58,6 +61,7 @@ import type { Conversions } from '../services/volume/conversions.ts'
 import type { Exports } from '../services/volume/exports.ts'
 import type { Flattens } from '../services/volume/flatten.ts'
 import type { Handovers } from '../services/volume/handovers.ts'
+import type { Imports } from '../services/volume/imports/imports.ts'
 import type { IscsiService } from '../services/volume/iscsi/service.ts'
 import type { NbdExports } from '../services/volume/nbd-exports.ts'
 import type { RecycleBin } from '../services/volume/recycle-bin.ts'
@@ -155,6 +159,10 @@ export interface Services extends FloatingOperations {
   /** Lists this peer's tasks and, if it is a cluster member, the cluster-wide tasks. */
   tasks: () => Promise<TaskView[]>
   taskControl: TaskControl
+  recordedTasks: RecordedTasks
+  taskRunner: TaskRunner
+  diskReplacements: DiskReplacements
+  imports: Imports
   map: () => Promise<object>
   events: (query: EventQuery) => Promise<EventRecord[]>
   history: History

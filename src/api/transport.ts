@@ -1,7 +1,7 @@
 // Opens the HTTP requests of `ApiClient`, over a unix socket or over TLS, and explains why a
 // connection failed.
 
-import type { IncomingMessage, RequestOptions } from 'node:http'
+import type { ClientRequest, IncomingMessage, RequestOptions } from 'node:http'
 import type { TLSSocket } from 'node:tls'
 import { systemClock } from '../common/clock.ts'
 import { repeatAdvised, ShoalError } from '../common/errors.ts'
@@ -22,6 +22,9 @@ export interface RemoteServer {
 /** The path of a unix socket, or a remote API. */
 export type Server = string | RemoteServer
 
+/** The body of a request: a text, or the parts of a file. */
+export type Payload = string | AsyncIterable<Buffer> | undefined
+
 // An import statement would also load the module's WebSocket client, which takes 40 ms.
 const { request: httpRequest } = process.getBuiltinModule('node:http')
 
@@ -40,16 +43,40 @@ export function addressOf(server: Server): string {
 export async function openRequest(
   server: Server,
   options: RequestOptions,
-  payload?: string,
+  payload?: Payload,
 ): Promise<IncomingMessage> {
   if (typeof server !== 'string') return openAny(server, options, payload)
   return new Promise((resolve, reject) => {
     // Deriving the server name, which only TLS needs, would compile a large pattern for 10 ms.
     const local = { ...options, socketPath: server, servername: '' }
-    httpRequest(local, resolve)
-      .on('error', error => reject(connectionError(server, error)))
-      .end(payload)
+    const outgoing = httpRequest(local, resolve)
+    outgoing.on('error', error => reject(connectionError(server, error)))
+    sendBody(outgoing, payload).catch(reject)
   })
+}
+
+/**
+ * Sends the body of a request. A reply ends the upload of a file, and a failure to read the file aborts the
+ * request.
+ */
+async function sendBody(outgoing: ClientRequest, payload: Payload): Promise<void> {
+  if (typeof payload !== 'object') return void outgoing.end(payload)
+  let isAnswered = false
+  outgoing.once('response', incoming => {
+    isAnswered = true
+    incoming.once('end', () => outgoing.destroy())
+  })
+  const send = (part: Buffer | string) =>
+    new Promise<unknown>(resolve => outgoing.write(part, resolve))
+  // Nothing is read before there is a connection, so that another address can get the whole file.
+  if (await send('')) return
+  try {
+    for await (const part of payload) if (isAnswered || (await send(part))) return
+    outgoing.end()
+  } catch (thrown) {
+    setImmediate(() => outgoing.destroy())
+    throw thrown
+  }
 }
 
 /** The position of the address that last accepted a connection, so that a dead peer delays one call. */
@@ -59,7 +86,7 @@ const lastReached = new WeakMap<RemoteServer, number>()
  * Sends a request to the first address of `server` that accepts a connection. Only a request that
  * was never sent is repeated, because any other may have taken effect.
  */
-async function openAny(server: RemoteServer, options: RequestOptions, payload: string | undefined) {
+async function openAny(server: RemoteServer, options: RequestOptions, payload: Payload) {
   const urls = [server.url, ...(server.fallbackUrls ?? [])]
   const first = lastReached.get(server) ?? 0
   for (let attempt = 0; ; attempt++) {
@@ -80,7 +107,7 @@ async function openAny(server: RemoteServer, options: RequestOptions, payload: s
 async function openRemote(
   { url, token, ca }: RemoteServer,
   options: RequestOptions,
-  payload: string | undefined,
+  payload: Payload,
 ): Promise<IncomingMessage> {
   // Imported lazily, so that local commands do not load TLS.
   const { request } = await import('node:https')
@@ -104,7 +131,7 @@ async function openRemote(
       if (isConnected) reject(connectionError({ url }, error))
       else reject(isUntrusted ? untrustedError(url, error) : dialError(url, error))
     })
-    outgoing.end(payload)
+    sendBody(outgoing, payload).catch(reject)
   })
 }
 

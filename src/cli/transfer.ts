@@ -139,12 +139,6 @@ export function isInvalidStream(thrown: unknown): thrown is TransferError {
   return thrown instanceof TransferError && thrown.code === 'bad_request'
 }
 
-/** Names the format of an open file if it looks like an archive or an image that is not raw. */
-export async function containerOf(fd: number): Promise<string | undefined> {
-  const transfer = new (native().Transfer)()
-  return unwrap(await transfer.openImage(fd).finally(() => transfer.close())).container
-}
-
 /** Applies the stream whose header `transfer` has read. */
 async function receiveInto(
   api: ApiClient,
@@ -178,13 +172,16 @@ export async function writeToExport(
   await writeInSession(api, await api.call('transfer.receive', { body }), body.size, write)
 }
 
-/** Lets `write` change the volume of an unfinished import. What it has written stays, also if it fails. */
+/**
+ * Lets `write` fill the volume of an unfinished import, which the daemon then completes. After a failure,
+ * what it has written stays.
+ */
 export async function continueImport(
   api: ApiClient,
-  volume: string,
+  body: Contract['transfer.import']['body'],
   write: (target: TransferExport) => Promise<void>,
 ): Promise<void> {
-  const session = await api.call('transfer.import', { body: { volume } })
+  const session = await api.call('transfer.import', { body })
   await writeInSession(api, session, session.size, write)
 }
 

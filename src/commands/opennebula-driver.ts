@@ -1,11 +1,11 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
 import { Destination } from '../cli/import/destination.ts'
-import { inspectImage } from '../cli/import/image.ts'
 import { importOverApi } from '../cli/import/over-api.ts'
 import { ShoalError } from '../common/errors.ts'
 import { readStandardInput } from '../common/os/bounded-input.ts'
 import type { Importer } from '../drivers/hypervisors/opennebula/datastore.ts'
+import { inspectImage } from '../images/image.ts'
 
 export default class OpennebulaDriver extends ShoalCommand {
   static override summary = 'Run a datastore or transfer script of OpenNebula (preview)'

@@ -420,7 +420,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   ],
   placement_blocked: [
     'warning',
-    'maintenance.md#replace-a-working-disk',
+    'maintenance.md#remove-a-disk',
     'A drain has no eligible destination, or racks and zones are inconsistent.',
   ],
   project_full: [

@@ -37,6 +37,8 @@ export const mutants = {
   NeverRetries: 'a peer on which a start has failed does not try again',
   ReadsForgotten: 'a transaction commits although something that it has read has changed',
   ReferencesUnchecked: 'a transaction deletes an object that a document refers to',
+  TaskUnfenced: 'a step commits although its task has been cancelled or has moved',
+  TaskStaysOnDeadPeer: 'no other peer continues the task of a peer that is down',
   LimitPerVolume: 'the limit of a schedule applies to each of its volumes',
   LimitPerPeer: 'the backups under one limit run on several peers, and each peer uses all of it',
   RebuildUnreported: 'the status omits a rebuild that has not ended',

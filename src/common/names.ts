@@ -1,6 +1,9 @@
 // The naming rule shared by volumes, snapshots, policies, peers and clusters.
 import { ShoalError } from './errors.ts'
 
+/** The most characters in a name. */
+export const nameLengthMax = 63
+
 const nameRule = /^[a-z0-9][a-z0-9._-]{0,62}$/
 
 /** Returns true if `text` is a valid name. */
@@ -63,7 +66,7 @@ function suggestName(text: string): string | null {
     .toLowerCase()
     .replace(/[^a-z0-9._-]+/g, '-')
     .replace(/^[^a-z0-9]+/, '')
-    .slice(0, 63)
+    .slice(0, nameLengthMax)
   return isName(repaired) ? `try ${repaired}` : null
 }
 

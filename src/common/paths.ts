@@ -48,6 +48,8 @@ export interface PeerPaths {
   controlLog: string
   dataLog: string
   diskDir: string
+  /** The directory of the imports that this peer runs as tasks. */
+  importDir: string
   /** The path of the file that holds the state of the Docker volume plugin. */
   dockerFile: string
   /** The path of the file that holds the recorded I/O, capacity and finished tasks. */
@@ -91,6 +93,7 @@ export function peerPaths(dir: string): PeerPaths {
     controlLog: join(logDir, 'control.log'),
     dataLog: join(logDir, 'data.log'),
     diskDir: join(dir, 'disks'),
+    importDir: join(dir, 'imports'),
     dockerFile: join(dir, 'docker.json'),
     trendsFile: join(dir, 'trends.json'),
     tieBreakFile: join(dir, 'tie-break.json'),

@@ -123,6 +123,7 @@ export class Control {
   #maintenance: Loop | undefined
   #history: Services['history'] | undefined
   #sites: Services['sites'] | undefined
+  #runners: Services['sites' | 'taskRunner'][] = []
   #feed: GossipFeed | undefined
   #relay: LogRelay | undefined
   #stopMonitoring: (() => Promise<void>) | undefined
@@ -196,11 +197,10 @@ export class Control {
     link.start()
     this.#remote = services.remote
     this.#remote.start(this.#app.routing, log, (...all) => services.sites.channels.accept(...all))
+    this.#runners = [services.sites, services.taskRunner]
+    for (const runner of this.#runners) runner.start(log, loops)
     this.#sites = services.sites
-    this.#sites.start(log, loops)
-    this.#diskHealth = services.diskHealth
-    this.#diskHealth.start(log, loops)
-    this.#watchDrives(loops, services.disks.drives)
+    this.#watchDrives(services)
     this.#stopMonitoring = this.#startMonitoring(cluster, services)
     const onChange = () => this.#maintenance?.wake()
     this.#watches = watches.map(one => one.start(loops))
@@ -291,7 +291,7 @@ export class Control {
     this.#machine?.wake()
     this.#maintenance?.wake()
     this.#remote?.wake()
-    this.#sites?.wake()
+    for (const runner of this.#runners) runner.wake()
   }
 
   /** Unmounts the file systems on this peer's devices at system shutdown, while I/O still works. */
@@ -328,7 +328,7 @@ export class Control {
     this.#grower?.stop()
     for (const watch of this.#watches) watch.stop()
     this.#remote?.stop()
-    this.#sites?.stop()
+    for (const runner of this.#runners) runner.stop()
     await this.#plugin?.close()
     this.#diskHealth?.stop()
     this.#driveLabels?.stop()
@@ -446,7 +446,10 @@ export class Control {
     return new GossipFeed({ ...parts, digestMs, health, machineFindings, grownSizes, onView })
   }
 
-  #watchDrives(loops: Loops, drives: Drives): void {
+  #watchDrives({ diskHealth, disks: { drives } }: Services): void {
+    const { log, loops } = this.#init
+    this.#diskHealth = diskHealth
+    diskHealth.start(log, loops)
     this.#drives = drives
     this.#driveLabels = loops.repeat('label the drives', driveCheckMs, async () => {
       await drives.label()

@@ -203,6 +203,11 @@ export class ClusterPort {
     return withCondition(this.#ledger, check, work, options)
   }
 
+  /** Like `provided`, but every transaction of `work` repeats the check. */
+  asLongAs<T>(check: Decide<unknown>, work: () => Promise<T>): Promise<T> {
+    return withCondition(this.#ledger, check, work, { isLasting: true })
+  }
+
   async #propose(command: Command): Promise<{ applied: Applied; index: number }> {
     const { outcome, index } = await this.data.request('propose', {
       command,

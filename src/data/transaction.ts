@@ -93,6 +93,8 @@ interface Condition {
   ledger: Ledger
   check: Decide<unknown>
   writes?: Decide<Write>
+  /** Whether every commit repeats the check, and not only the next one. */
+  isLasting?: boolean
   isPending: boolean
 }
 
@@ -103,10 +105,10 @@ export async function withCondition<C, T>(
   ledger: Ledger,
   check: Decide<C>,
   work: (checked: C) => Promise<T>,
-  { writes }: Pick<Condition, 'writes'> = {},
+  options: Pick<Condition, 'writes' | 'isLasting'> = {},
 ): Promise<T> {
   const checked = await check(await ledger.state())
-  const condition = { ledger, check, writes, isPending: true }
+  const condition = { ledger, check, ...options, isPending: true }
   try {
     return await conditions.run([...(conditions.getStore() ?? []), condition], () => work(checked))
   } finally {
@@ -171,7 +173,8 @@ export async function runTransaction(
       if (error.data.what !== 'transaction') rejected = { expected, error }
     })
     if (done && !selfGuarded.has(commands[0]!.type))
-      for (const condition of pendingConditions(ledger)) condition.isPending = false
+      for (const condition of pendingConditions(ledger))
+        condition.isPending = condition.isLasting === true
     if (done) return resultOf(attempt, { ...done, isGuarded: guard.reads !== undefined }, reply)
     if (count > 1) await sleep(ledger.random.fraction() * backoff.delayMs(count - 1))
     await ledger.catchUp()

@@ -4,7 +4,7 @@
 
 import type { Static } from 'typebox'
 import { isOutage, ShoalError } from '../common/errors.ts'
-import { refuseUnfinishedMove } from '../common/unfinished-moves.ts'
+import { refuseUnfinishedImport } from '../common/unfinished-imports.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { ListDevicesParams, ServedDevice } from '../data/protocol.ts'
 import { attachmentOn, type ClusterState, type VolumeRecord } from '../data/state.ts'
@@ -113,7 +113,7 @@ export class Devices {
     const request = { volume: wanted.volume, via, read_only, queues, takeover, options }
     refuseIfReceiving(state, volume)
     // The move itself attaches the volume as a driver does.
-    if (!wanted.transient) refuseUnfinishedMove(volume)
+    if (!wanted.transient) refuseUnfinishedImport(volume)
     refuseUnlessOwner(state, volume.id, this.#selfId(), wanted)
     await this.#refuseForeignLink(request.volume)
     await this.#fstab.refuseOtherVolume(this.#links.path(request.volume), servedBy(volume).id)

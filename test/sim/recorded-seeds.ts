@@ -1,7 +1,10 @@
 // The seed that detects each mutant of src/common/mutants.ts, and the check that it must break.
-import type { Mutant } from '../../src/common/mutants.ts'
+import type { Mutant as AnyMutant } from '../../src/common/mutants.ts'
 import type { Options } from './plan.ts'
 import { runSeed } from './run.ts'
+
+/** The mutants that the simulator detects. task-runner.test.ts detects the others. */
+export type Mutant = Exclude<AnyMutant, `Task${string}`>
 
 interface Recorded {
   seed: number

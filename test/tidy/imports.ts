@@ -22,16 +22,20 @@ const allowedImports: Record<string, readonly string[]> = {
   data: [],
   state: ['data'],
   filesystems: ['native'],
+  images: ['filesystems', 'native'],
   disk: [...clusterState, 'native'],
   ublk: [...clusterState, 'filesystems', 'native'],
 
-  'services/cluster': [...clusterState, 'placement'],
+  'services/tasks': clusterState,
+  'services/cluster': [...clusterState, 'placement', 'services/tasks'],
   'services/volume': [
     ...clusterState,
     'filesystems/content-size',
+    'images',
     'native',
     'placement',
     'services/cluster',
+    'services/tasks',
   ],
   'services/monitoring': [...clusterState, 'services/cluster'],
   'services/remote-api': [
@@ -75,7 +79,7 @@ const allowedImports: Record<string, readonly string[]> = {
   'services/doctor': [...clusterState, 'filesystems/mount-table', 'services/failover/requirements'],
   'services/qualify': [...clusterState, 'disk', 'native', 'placement', 'services/doctor/machine'],
 
-  api: [...clusterState, 'disk', 'placement', 'services', 'ublk'],
+  api: [...clusterState, 'disk', 'images/layers', 'placement', 'services', 'ublk'],
 
   'drivers/mount': [...apiClient, 'filesystems'],
   'drivers/docker': [...apiClient, ...mounting, 'data/state', 'state/lookups'],
@@ -101,8 +105,8 @@ const allowedImports: Record<string, readonly string[]> = {
     'services',
     'ublk',
   ],
-  cli: [...apiClient, ...mounting, 'clients/demo', 'placement'],
-  commands: [...apiClient, ...mounting, 'cli', 'clients/demo', 'placement'],
+  cli: [...apiClient, ...mounting, 'clients/demo', 'images', 'placement'],
+  commands: [...apiClient, ...mounting, 'cli', 'clients/demo', 'images', 'placement'],
 }
 
 /** Additional imports that are allowed for single files. */
@@ -116,7 +120,6 @@ const exceptions: Record<string, readonly string[]> = {
   'src/cli/erase-disk.ts': ['native', 'disk/divided-drive'],
   'src/cli/format/rescue.ts': ['data/generated'],
   'src/cli/import/live-move.ts': ['drivers/hypervisors'],
-  'src/cli/import/staging.ts': ['native'],
   'src/cli/rescue.ts': ['native', 'data/generated'],
   'src/cli/transfer.ts': ['native'],
   'src/commands/apply.ts': ['clients/apply'],

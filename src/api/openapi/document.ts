@@ -1,8 +1,10 @@
 // Generates the OpenAPI document from the routes, and adds what all of them share: authentication,
 // the header that selects a peer, and the format of errors.
+
 import swagger from '@fastify/swagger'
 import type { FastifyInstance } from 'fastify'
 import { errorKinds } from '../../common/errors.ts'
+import { fileType } from '../endpoints.ts'
 import { Models, pascalCase, type Schema } from './models.ts'
 
 const description =
@@ -42,6 +44,11 @@ const peerParameter = {
   in: 'header',
   description: 'the name of the peer that runs the request; default: the one that receives it',
   schema: { type: 'string' },
+}
+
+const fileBody = {
+  required: true,
+  content: { [fileType]: { schema: { type: 'string', format: 'binary' } } },
 }
 
 interface Message {
@@ -112,6 +119,7 @@ function describeOperation(operation: Operation, models: Models): Operation {
       { $ref: '#/components/parameters/peer' },
     ],
     ...(requestBody && { requestBody: named(requestBody, request) }),
+    ...('x-takes-file' in operation && { requestBody: fileBody }),
     responses: {
       200: named(responses[200] as Message, reply),
       default: { $ref: '#/components/responses/problem' },

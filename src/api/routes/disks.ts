@@ -2,6 +2,7 @@
 // (placement.ts), and disk checks are in scrubs.ts.
 
 import { Type } from 'typebox'
+import { peerName } from '../../data/state.ts'
 import { disksAtPath } from '../../disk/disks-at-path.ts'
 import {
   BlockDeviceSchema,
@@ -12,7 +13,18 @@ import {
 } from '../../disk/schemas.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
-import { ById, Flag, Model, Name, OrNull, RemovalQuery, toRemovalOptions } from './schemas.ts'
+import { PlanSchema } from './placement.ts'
+import {
+  ById,
+  Flag,
+  Model,
+  Name,
+  Nullable,
+  OrNull,
+  RemovalQuery,
+  toRemovalOptions,
+} from './schemas.ts'
+import { TaskId } from './tasks.ts'
 
 const DiskRemovalQuery = Type.Object({
   ...RemovalQuery.properties,
@@ -100,6 +112,43 @@ export const diskRoutes = {
     ({ services, caller, body }) => {
       requireLocalCaller({ caller, services }, 'adding a disk')
       return services.disks.add(body)
+    },
+  ),
+  'disk.replace': define(
+    {
+      endpoint: 'POST /v1/disks/:id/replace',
+      summary:
+        'Start a task that adds a new disk on the same peer, and empties and removes this one',
+      runsOn: (state, { id }) => {
+        const disk = state.disks.find(one => `${one.id}` === id)
+        return disk && peerName(state, disk.peer)
+      },
+      params: ById,
+      body: Type.Object({
+        path: Name,
+        size: OrNull(
+          Type.Integer({ minimum: 1, description: 'bytes; the size of a file to create' }),
+        ),
+        log: Type.Optional(Name),
+        wipe: Type.Optional(Type.Boolean({ description: 'destroy the contents of the new drive' })),
+        confirm: Type.Optional(
+          Type.String({ description: 'the confirmation that a dry run names' }),
+        ),
+        dry_run: Flag(),
+      }),
+      reply: Type.Object({
+        task: Nullable(TaskId),
+        effects: Type.Array(Type.String({ description: 'completes "This will ..."' })),
+        confirmation: Nullable(
+          Type.String({ description: 'what the request must have in confirm' }),
+        ),
+        forecast: PlanSchema,
+      }),
+    },
+    ({ services, caller, params, body }) => {
+      requireLocalCaller({ caller, services }, 'adding a disk')
+      const wanted = { ...body, class: null, wipe: body.wipe === true }
+      return services.diskReplacements.begin(params.id, wanted)
     },
   ),
   'disk.check_add': define(

@@ -163,7 +163,8 @@ const WarningCode = Type.Enum([
   'no_space',
 ])
 
-const PlanSchema = Model('PlacementPlan', {
+/** What a change does to the placement. */
+export const PlanSchema = Model('PlacementPlan', {
   schema_version: Type.Literal(1),
   policies: Type.Array(
     Type.Object({

@@ -31,20 +31,48 @@ const LimitsSchema = Model('TaskLimits', {
   peer_rate: Type.Integer(),
 })
 
+/** The ID in the reply that starts a task. */
+export const TaskId = Type.String({
+  description: 'GET /v1/tasks/{id} has its progress and its outcome',
+})
+
+/** The reply of a route that only starts a task. */
+export const StartedTaskSchema = Model('StartedTask', { task: TaskId })
+
 /** The `task.*` routes. */
 export const taskRoutes = {
   'task.list': define(
     {
       endpoint: 'GET /v1/tasks',
       summary: 'List the background tasks of this peer and of the cluster',
+      query: Type.Object({
+        recorded: Type.Optional(
+          Type.Boolean({
+            description: 'list the tasks that requests have started, with those that have ended',
+          }),
+        ),
+      }),
       reply: Type.Array(TaskSchema),
       worksWithoutCluster: true,
     },
-    async ({ services, caller }) => tasksInScope(caller, await services.tasks()),
+    async ({ services, caller, query }) => {
+      if (query.recorded) return services.recordedTasks.history(caller.prefix)
+      const tasks = tasksInScope(caller, await services.tasks())
+      if (caller.prefix === null) return tasks
+      return [
+        ...tasks,
+        ...services.recordedTasks.listIn(await services.cluster.state(), caller.prefix),
+      ]
+    },
   ),
   'task.show': define(
-    { endpoint: 'GET /v1/tasks/:id', summary: 'Show a task', params: ByTask, reply: TaskSchema },
-    ({ services, params }) => services.taskControl.show(params.id),
+    {
+      endpoint: 'GET /v1/tasks/:id',
+      summary: 'Show a task, or the outcome of one that has ended',
+      params: ByTask,
+      reply: TaskSchema,
+    },
+    ({ services, caller, params }) => services.taskControl.show(params.id, caller.prefix),
   ),
   'task.pause': define(
     {
@@ -75,7 +103,8 @@ export const taskRoutes = {
       query: Type.Object({ dry_run: Type.Optional(Type.Boolean()) }),
       reply: TaskSchema,
     },
-    ({ services, params, query }) => services.taskControl.cancel(params.id, query.dry_run === true),
+    ({ services, caller, params, query }) =>
+      services.taskControl.cancel(params.id, query.dry_run === true, caller.prefix),
   ),
   'task.limits': define(
     {

@@ -124,8 +124,8 @@ export const transferRoutes = {
     {
       endpoint: 'POST /v1/transfers/import',
       summary:
-        'Export the volume of an unfinished import temporarily; nothing is undone afterwards',
-      body: Type.Object({ volume: Name }),
+        'Export the volume of an unfinished import temporarily; a complete transfer ends the import',
+      body: Type.Object({ volume: Name, snapshot: Type.Optional(Name) }),
       reply: Type.Object({
         id: transferFields.id,
         socket: transferFields.socket,
@@ -133,7 +133,7 @@ export const transferRoutes = {
         size: Type.Integer({ description: 'bytes' }),
       }),
     },
-    ({ services, body, signal }) => services.transfers.continueImport(body.volume, signal),
+    ({ services, body, signal }) => services.transfers.continueImport(body, signal),
   ),
   'transfer.hold': define(
     {

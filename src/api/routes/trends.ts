@@ -1,7 +1,9 @@
 // The API routes for what the cluster has recorded: I/O, capacity and finished tasks.
+
 import { json } from 'node:stream/consumers'
 import { Type } from 'typebox'
 import { fromProblem, type Problem } from '../../common/errors.ts'
+import { withOutcomes } from '../../services/monitoring/trends/task-log.ts'
 import { type Endpoint, fillPath, parseEndpoint } from '../endpoints.ts'
 import { define, type RouteInput } from '../route.ts'
 import { Name, Nullable } from './schemas.ts'
@@ -70,7 +72,9 @@ export const trendRoutes = {
         Type.Object({
           id: Type.String(),
           kind: Type.String(),
-          state: Type.String({ description: 'done, failed, or ended if the outcome is unknown' }),
+          state: Type.String({
+            description: 'done, failed, cancelled, or ended if the outcome is unknown',
+          }),
           total: Type.Number(),
           unit: Type.String(),
           message: Nullable(Type.String()),
@@ -79,7 +83,11 @@ export const trendRoutes = {
         }),
       ),
     },
-    input => atRecorder(input, tasksEndpoint, () => input.services.trends.finishedTasks()),
+    input =>
+      atRecorder(input, tasksEndpoint, async () => {
+        const { trends, cluster } = input.services
+        return withOutcomes(await trends.finishedTasks(), await cluster.state())
+      }),
   ),
 }
 

@@ -29,6 +29,9 @@ export function formatTask(task: Task, limits: Limits | null): string {
     ['eta', formatEta(task)],
     ['message', task.message ?? '-'],
   ]
+  if (task.error?.why) fields.push(['why', task.error.why])
+  if (task.error?.hint) fields.push(['next', task.error.hint])
+  if (task.ended_at) fields.push(['ended', task.ended_at])
   if (limits) fields.push(['limits', formatLimits(limits)])
   return renderFields(fields)
 }

@@ -1,18 +1,26 @@
 // The ways in which an import fills a volume. A new volume gets its name only when it is complete, and an
 // existing one is rolled back if its update fails (docs/internals/imports.md).
 
+import { open } from 'node:fs/promises'
 import type { ApiClient } from '../../api/client.ts'
 import type { Contract, Reply } from '../../api/contract.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { importLabel } from '../../common/labels.ts'
 import { checkName, checkNewVolumeName } from '../../common/names.ts'
+import { Progress } from '../../common/text/progress.ts'
+import { partialName, refuseOtherImport, volumeSizeFor } from '../../common/unfinished-imports.ts'
+import { type CopyTarget, ImageCopy } from '../../images/copy.ts'
+import type { Image } from '../../images/image.ts'
+import { runOrThrow } from '../../images/programs.ts'
+import type { ProgressSink } from '../../images/progress.ts'
 import { hasCode, unlessAbsent } from '../repeatable.ts'
-import { type ByteRange, continueImport, receiveImage, writeToExport } from '../transfer.ts'
-import { ImageCopy } from './copy.ts'
-import type { Image } from './image.ts'
-
-const partialSuffix = '.partial'
-const nameLengthMax = 63
+import {
+  type ByteRange,
+  continueImport,
+  copyImageRanges,
+  receiveImage,
+  writeToExport,
+} from '../transfer.ts'
 
 type Volume = Reply<'volume.show'>
 
@@ -34,11 +42,6 @@ export interface CopyOptions {
   showsProgress: boolean
   /** For an update, the only ranges in which the image can differ from the volume. */
   changes?: ByteRange[] | undefined
-}
-
-/** Returns the size of a volume with logical blocks of `blockSize` for a disk of `size` bytes. */
-export function volumeSizeFor(size: number, blockSize: 512 | 4096): number {
-  return Math.ceil(size / blockSize) * blockSize
 }
 
 /** The volume into which an import writes. It need not exist yet. */
@@ -115,14 +118,13 @@ export class Destination {
    */
   async importResumably(image: Image, options: CopyOptions): Promise<boolean> {
     const { volume, snapshot } = this.target
-    const name = volume.slice(0, nameLengthMax - partialSuffix.length) + partialSuffix
+    const name = partialName(volume)
     const earlier = await this.find(name)
-    if (earlier) refuseOtherImport(earlier, image, this.target)
-    const { id: ifId, snapshots } =
-      earlier ?? (await this.createUnfinished(name, image.size, volume))
+    if (earlier) refuseOtherImport(earlier, image.size, this.target)
+    const { id: ifId } = earlier ?? (await this.createUnfinished(name, image.size, volume))
     try {
-      await continueImport(this.#api, name, async exported => {
-        const copy = new ImageCopy(image, exported, options.showsProgress)
+      await continueImport(this.#api, { volume: name, snapshot }, async exported => {
+        const copy = new ImageCopy(image, exported, progressOf(options))
         await (earlier ? copy.resume() : copy.fill())
         await check(copy, image, options)
       })
@@ -132,27 +134,6 @@ export class Destination {
       await this.#api.call('volume.delete', { params: { name }, query: { purge: true }, ifId })
       throw thrown
     }
-    if (snapshot !== undefined) {
-      // An attempt that was interrupted just before the rename may have read other content.
-      if (snapshots.includes(snapshot)) await this.#deleteSnapshot(`${name}@${snapshot}`)
-      const body = {
-        snapshots: [`${name}@${snapshot}`],
-        keep_ms: null,
-        lock_ms: null,
-        freeze: false,
-      }
-      await this.#api.call('snapshot.create', { body })
-    }
-    try {
-      await this.#api.call('volume.rename', { params: { name }, body: { name: volume }, ifId })
-    } catch (thrown) {
-      if (!hasCode(thrown, 'exists')) throw thrown
-      throw new ShoalError('exists', `another command has created ${volume} during this import`, {
-        why: `the imported data is in ${name}`,
-        next: `rename ${volume} and repeat the import; to give up instead: shoal volume delete ${name}`,
-      })
-    }
-    await this.setMark(ifId, null)
     return earlier !== undefined
   }
 
@@ -175,9 +156,9 @@ export class Destination {
     }
     await this.#asStream(image.size, from, body =>
       writeToExport(this.#api, body, async exported => {
-        const copy = new ImageCopy(image, exported, options.showsProgress)
+        const copy = new ImageCopy(image, exported, progressOf(options))
         if (from === null) await copy.fill()
-        else if (options.changes) await copy.copyRanges(options.changes)
+        else if (options.changes) await copyRanges(image, exported, options)
         else await copy.update()
         await check(copy, image, options)
       }),
@@ -241,28 +222,17 @@ async function check(copy: ImageCopy, image: Image, options: CopyOptions): Promi
   await image.guard.refuseChanged()
 }
 
-function refuseOtherImport(partial: Volume, image: Image, target: ImportTarget): void {
-  if (partial.labels[importLabel] !== target.volume) {
-    throw new ShoalError('exists', `volume ${partial.name} already exists`, {
-      why: `an import uses that name until ${target.volume} is complete`,
-      next: 'rename that volume, or choose another name',
-    })
-  }
-  const differences = {
-    size: partial.size !== volumeSizeFor(image.size, partial.block_size as 512 | 4096),
-    policy: target.policy !== null && partial.policy !== target.policy,
-    'block size': partial.block_size !== target.block_size,
-    encryption: target.encrypt !== undefined && partial.encrypted !== target.encrypt,
-  }
-  const differing = Object.entries(differences).find(([, differs]) => differs)
-  if (!differing) return
-  throw new ShoalError(
-    'exists',
-    `the unfinished import ${partial.name} has another ${differing[0]}`,
-    {
-      next: `repeat the command that began it, or delete it: shoal volume delete ${partial.name}`,
-    },
-  )
+/** Copies only these ranges of an image, which must have a `rawPath`. */
+async function copyRanges(image: Image, target: CopyTarget, options: CopyOptions): Promise<void> {
+  // The addon reads through the page cache, which for a device can be outdated. This empties that cache.
+  await runOrThrow('dd', `if=${image.rawPath}`, 'iflag=nocache', 'count=0', 'status=none')
+  await using file = await open(image.rawPath!)
+  await copyImageRanges(file.fd, options.changes!, target, options.showsProgress ? 'update' : null)
+}
+
+/** Returns where a command shows the progress of an import. */
+export function progressOf({ showsProgress }: CopyOptions): ProgressSink | null {
+  return showsProgress ? label => new Progress(label, 'bytes') : null
 }
 
 function withPartialAdvice({ code, message, why, next, data }: ShoalError, name: string) {

@@ -10,9 +10,9 @@ import { importLabel, liveCopyPrefix, liveSwitchPrefix } from '../../common/labe
 import { Progress } from '../../common/text/progress.ts'
 import { DomainVolumes } from '../../drivers/hypervisors/libvirt.ts'
 import { type Element, parseXml, select, textAt } from '../../drivers/hypervisors/xml.ts'
+import { run, start } from '../../images/programs.ts'
 import type { CopyOptions, Destination } from './destination.ts'
 import { firstLastingDifference } from './live-comparison.ts'
-import { run, start } from './programs.ts'
 
 const hookPath = '/etc/libvirt/hooks/qemu.d/shoal'
 const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const

@@ -2,8 +2,8 @@
 // driver. Only a stream can travel over the API, and the addon reads that from standard input.
 import { open } from 'node:fs/promises'
 import { ShoalError } from '../../common/errors.ts'
-import type { Image } from './image.ts'
-import { runOrThrow, start } from './programs.ts'
+import type { Image } from '../../images/image.ts'
+import { runOrThrow, start } from '../../images/programs.ts'
 
 /**
  * Creates a volume with `shoal volume import`, which finds the server and the token in the environment. An

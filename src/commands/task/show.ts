@@ -1,9 +1,11 @@
-import { Args } from '@oclif/core'
+import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { followTask } from '../../cli/follow-task.ts'
 import { formatTask } from '../../cli/format/tasks.ts'
+import { ShoalError } from '../../common/errors.ts'
 
 export default class TaskShow extends ShoalCommand {
-  static override summary = 'Show the progress, rate and remaining time of a task'
+  static override summary = 'Show the progress of a task, or its outcome'
   static override description =
     'The task "rebuild" covers the creation of missing replicas, and "rebalance" all movement of ' +
     'healthy data. Their size is estimated from the usage that the disks report, and their rate ' +
@@ -14,12 +16,22 @@ export default class TaskShow extends ShoalCommand {
     '<%= config.bin %> task show rebuild',
   ]
   static override args = { id: Args.string({ required: true, description: 'task ID' }) }
+  static override flags = {
+    wait: Flags.boolean({ description: 'wait for the outcome, and fail unless the task succeeds' }),
+  }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(TaskShow)
     const api = this.client(flags)
     const params = { id: args.id }
-    const task = await api.call('task.show', { params })
+    let task = await api.call('task.show', { params })
+    if (flags.wait && task.started_at === undefined) {
+      throw new ShoalError('usage', `${task.id} keeps no outcome to wait for`, {
+        next: 'use the ID that the command which started the task has printed',
+      })
+    }
+    if (flags.wait)
+      task = await followTask(api, task.id, flags.json ? null : text => this.note(text))
     const isRebalance = task.kind === 'rebalance'
     const limits = isRebalance ? await api.call('task.limits', { params }) : null
     const value = limits ? { ...task, limits } : task

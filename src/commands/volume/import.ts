@@ -1,13 +1,10 @@
 import { Args, Flags, type Interfaces } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { importByDaemon } from '../../cli/import/by-daemon.ts'
 import { readChangeList } from '../../cli/import/change-list.ts'
-import { type CopyOptions, Destination, volumeSizeFor } from '../../cli/import/destination.ts'
-import { type Image, inspectImage } from '../../cli/import/image.ts'
-import { imageFormats } from '../../cli/import/layers.ts'
-import { sectorWarning } from '../../cli/import/partition-table.ts'
+import { type CopyOptions, Destination, progressOf } from '../../cli/import/destination.ts'
 import { importPipe, pipedSize } from '../../cli/import/pipe.ts'
-import { isUrl, parseChecksum, Staging } from '../../cli/import/staging.ts'
 import { encryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { hasCode } from '../../cli/repeatable.ts'
 import { readSecret } from '../../cli/secret.ts'
@@ -15,6 +12,10 @@ import { type ByteRange, parseBase } from '../../cli/transfer.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { importLabel, liveCopyPrefix, liveSwitchPrefix } from '../../common/labels.ts'
 import { formatSize } from '../../common/units.ts'
+import { type Image, inspectImage } from '../../images/image.ts'
+import { imageFormats } from '../../images/layers.ts'
+import { importWarnings, sectorWarning } from '../../images/partition-table.ts'
+import { isUrl, parseChecksum, Staging } from '../../images/staging.ts'
 
 type Values = Interfaces.InferredFlags<typeof VolumeImport.flags> & { json: boolean }
 
@@ -34,8 +35,9 @@ export default class VolumeImport extends ShoalCommand {
   static override summary = 'Create a volume from a disk image, or update it'
   static override description =
     'The source is a file, a block device, an http or https URL, or an nbd: or rbd: address. A ' +
-    'file may be compressed, or be an OVA, tar or zip archive with one disk. The command runs on ' +
-    'a peer that has qemu-img. It refuses a source that is damaged or in use, and compares the ' +
+    'file may be compressed, or be an OVA, tar or zip archive with one disk. The peer needs ' +
+    'qemu-img. A URL, and a file that is uploaded with --server, are imported by a task of the ' +
+    'cluster, which continues without the command. It refuses a source that is damaged or in use, and compares the ' +
     'volume with the source. Zeros take no space. The volume is called NAME.partial until it is ' +
     'complete, and the same command continues an import that was interrupted. With --from, only ' +
     'the blocks that differ are written to an existing volume, which is rolled back after a ' +
@@ -121,7 +123,10 @@ export default class VolumeImport extends ShoalCommand {
     const isPipe = source === '-'
     const isDomainDisk = source.startsWith('libvirt:')
     refuseUnusedFlags(flags, isPipe)
-    const api = isPipe ? this.client(flags) : this.localClient(flags)
+    const isUpdateOrTrusted = flags.from !== undefined || flags['follow-references']
+    const isSent = isUrl(source) || (!this.client(flags).isLocal && !isPipe && !isDomainDisk)
+    const isTask = isSent && !isUpdateOrTrusted
+    const api = isPipe || isTask ? this.client(flags) : this.localClient(flags)
     const destination = new Destination(api, {
       volume: name,
       snapshot: flags.snapshot,
@@ -135,6 +140,7 @@ export default class VolumeImport extends ShoalCommand {
     }
     let report: Report
     if (isPipe) report = await this.#importPipe(destination, flags)
+    else if (isTask) report = await this.#importByDaemon(source, destination, api, flags)
     else if (isDomainDisk) report = await this.#importDomainDisk(source, destination, api, flags)
     else report = await this.#importSource(source, destination, flags)
     const volume = await api.call('volume.show', { params: { name } })
@@ -157,6 +163,27 @@ export default class VolumeImport extends ShoalCommand {
     return { format: 'live', verified, resumed: false, omitted: [] }
   }
 
+  async #importByDaemon(source: string, { target }: Destination, api: ApiClient, flags: Values) {
+    const options = {
+      ...target,
+      format: flags.format,
+      checksum: flags.checksum,
+      force: flags.force,
+      verify: !flags['no-verify'],
+      allow_unencrypted_files: flags['allow-unencrypted-files'],
+    }
+    const note = flags.json ? null : (text: string) => this.note(text)
+    const { format, verified, resumed, omitted, warnings } = await importByDaemon(
+      api,
+      source,
+      options,
+      note,
+    )
+    for (const part of omitted) this.#warn(`the import leaves out ${part}`)
+    for (const warning of warnings) this.#warn(warning)
+    return { format, verified, resumed, omitted }
+  }
+
   async #importPipe(destination: Destination, flags: Values): Promise<Report> {
     const size = pipedSize(flags.format, flags.size)
     this.#warn(sectorWarning(undefined, destination.target.block_size))
@@ -171,7 +198,7 @@ export default class VolumeImport extends ShoalCommand {
     else await destination.refuseInvalidUpdate(parseBase(destination.target.volume, flags.from))
     const isEncrypted = flags.encrypt || (await destination.find())?.encrypted === true
     const staging = new Staging(destination.target.volume, source, {
-      showsProgress: !flags.json,
+      progress: progressOf(copyOptions(flags)),
       isConfidential: isEncrypted && !flags['allow-unencrypted-files'],
     })
     let image: Image | undefined
@@ -204,10 +231,7 @@ export default class VolumeImport extends ShoalCommand {
       await destination.importAtomically(image, base, { ...options, changes })
       return report
     }
-    this.#warn(sectorWarning(image.table, destination.target.block_size))
-    const padding = volumeSizeFor(image.size, destination.target.block_size) - image.size
-    if (padding > 0)
-      this.#warn(`the volume is ${padding} bytes larger than the disk, and ends in zeros`)
+    for (const warning of importWarnings(image, destination.target.block_size)) this.#warn(warning)
     return { ...report, resumed: await destination.importResumably(image, options) }
   }
 

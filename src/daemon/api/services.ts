@@ -45,12 +45,7 @@ import { Projects } from '../../services/cluster/projects/projects.ts'
 import { Replacements } from '../../services/cluster/replacement/replacements.ts'
 import { type ClusterChanges, setClusterSettings } from '../../services/cluster/settings.ts'
 import { Stats } from '../../services/cluster/stats/stats.ts'
-import { joinTasks } from '../../services/cluster/tasks/join-tasks.ts'
-import { layerTasks } from '../../services/cluster/tasks/layer-tasks.ts'
 import { Movement } from '../../services/cluster/tasks/movement.ts'
-import { scrubTasks } from '../../services/cluster/tasks/scrub-tasks.ts'
-import { TaskControl } from '../../services/cluster/tasks/task-control.ts'
-import { type TaskView, taskView } from '../../services/cluster/tasks/task-view.ts'
 import type { PresenceOf } from '../../services/cluster/views.ts'
 import { Secrets } from '../../services/credentials/secrets.ts'
 import { runDoctor } from '../../services/doctor/doctor.ts'
@@ -61,7 +56,6 @@ import { SealedUrls } from '../../services/monitoring/alerts/sealed-urls.ts'
 import { TrendRecorder } from '../../services/monitoring/trends/recorder.ts'
 import type { SiteContext } from '../../services/protection/jobs/job.ts'
 import { Schedules } from '../../services/protection/schedules/volume-schedules.ts'
-import type { ProtectionTasks } from '../../services/protection/tasks.ts'
 import { Drill } from '../../services/qualify/drill.ts'
 import { Probes } from '../../services/qualify/probes.ts'
 import { Forwarder } from '../../services/remote-api/forwarder.ts'
@@ -111,6 +105,7 @@ import { controlMetrics } from './metrics.ts'
 import { type Connect, dialPartner } from './partner-client.ts'
 import { findGroup, setAccess } from './socket-access.ts'
 import { readStatus, type StatusInit } from './status.ts'
+import { taskServices } from './task-services.ts'
 import { topologyMap } from './topology-map.ts'
 
 const fenceTimeoutMs = 30_000
@@ -154,20 +149,21 @@ export function buildServices(init: ServicesInit): Services {
   const { snapshots, ...space } = spaceServices(init, capacity)
   const transfer = transferServices(init, { volumes, snapshots, capacity, history: access.history })
   const members = memberServices(init)
-  const protection = transfer.sites.tasks
-  const controlled = { movement, placement, protection, replacements: members.replacements }
-  const tasks = () => allTasks(cluster, peer, movement, protection)
+  const disks = diskServices(init, diskHealth)
+  const parts = { ...disks, ...transfer, ...members, movement, placement, volumes }
+  const ofTasks = taskServices(init, parts)
   const scrubs = async () => (await readDiskReports(cluster, peer)).scrubs()
   const services: Services = {
     ...access,
     ...members,
     keys: new Keys(cluster),
     networks: new Networks(cluster),
-    ...diskServices(init, diskHealth),
+    ...disks,
+    ...ofTasks,
     ...hardwareServices(init),
     diskHealth,
     policies: new Policies(cluster, presenceOf),
-    ...monitoringServices(init, capacity, usage, tasks),
+    ...monitoringServices(init, capacity, usage, ofTasks.tasks),
     volumes,
     compression: new Compression(cluster),
     recycleBin: new RecycleBin(cluster, usage),
@@ -186,8 +182,6 @@ export function buildServices(init: ServicesInit): Services {
     doctor: () => runDoctor({ ...init, ...access, dir: paths.dir, selfId, versions, status }),
     placement,
     movement,
-    tasks,
-    taskControl: new TaskControl(cluster, { ...controlled, list: tasks, runningScrubs: scrubs }),
     map: async () => topologyMap(await cluster.state()),
     events: query => readEvents(cluster, query),
     slow: limit => cluster.data.request('slow.list', { limit }),
@@ -445,32 +439,6 @@ async function openConnection(socketPath: string, clock: Clock): Promise<DataCli
   const ignored = () => undefined
   const init = { socketPath, clock, onEvent: ignored, onClose: ignored }
   return (await DataClient.connect(init)).client
-}
-
-/** Returns all tasks, or only the local ones if the cluster state is unavailable. */
-async function allTasks(
-  cluster: ClusterPort,
-  peer: PeerState,
-  movement: Movement,
-  protection: ProtectionTasks,
-): Promise<TaskView[]> {
-  const own = peer.tasks.list().map(taskView)
-  if (peer.peerId === null) return own
-  const [moving, data, scrubs, layers, copies] = await Promise.all([
-    movement.tasks().catch(() => []),
-    cluster.data.request('status.get', { elsewhere: true }).catch(() => ({ joins: [] })),
-    allScrubTasks(cluster, peer).catch(() => []),
-    cluster.state().then(layerTasks, () => []),
-    protection.list().catch(() => []),
-  ])
-  const needsEstimate = data.joins.some(join => join.lists_more)
-  const memberBytes = needsEstimate ? await movement.memberBytes().catch(() => 0) : 0
-  return [...moving, ...joinTasks(data, memberBytes), ...own, ...scrubs, ...layers, ...copies]
-}
-
-async function allScrubTasks(cluster: ClusterPort, peer: PeerState): Promise<TaskView[]> {
-  const [state, reports] = await Promise.all([cluster.state(), readDiskReports(cluster, peer)])
-  return scrubTasks(state, reports.scrubs())
 }
 
 function memberServices(init: ServicesInit) {

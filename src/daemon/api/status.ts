@@ -26,7 +26,7 @@ export interface StatusInit extends ReportSources {
 
 type StatusServices = Pick<
   Services,
-  'remote' | 'handovers' | 'sites' | 'movement' | 'diskHealth' | 'trends'
+  'remote' | 'handovers' | 'sites' | 'movement' | 'diskHealth' | 'trends' | 'recordedTasks'
 >
 
 /**
@@ -60,7 +60,10 @@ export async function readStatus(init: StatusInit, services: StatusServices): Pr
     sideWrites: await readSideWrites(services, state, time.time_ms),
     backoffMsMax: config['reconcile.resync_backoff_max'],
   })
-  const protection = services.sites.tasks.listIn(state, time.time_ms)
+  const protection = [
+    ...services.sites.tasks.listIn(state, time.time_ms),
+    ...services.recordedTasks.listIn(state),
+  ]
   const tasks = peer.tasks.list()
   const input = { ...context, ...network, time, data, movement, protection, tasks }
   return clusterStatus(input, { ...sources, ...local })

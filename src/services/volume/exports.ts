@@ -8,7 +8,7 @@ import { coalesce } from '../../common/coalesce.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { labelsMax, serialLabel } from '../../common/labels.ts'
 import { isSnapshotName } from '../../common/names.ts'
-import { refuseUnfinishedMove } from '../../common/unfinished-moves.ts'
+import { refuseUnfinishedImport } from '../../common/unfinished-imports.ts'
 import { noteChange } from '../../data/change-watch.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { CreatedExport, CreateExportParams, TlsExportParams } from '../../data/protocol.ts'
@@ -136,7 +136,7 @@ export class Exports {
     const self = this.#init.selfId()
     const volumeName = volume.name
     refuseIfReceiving(state, volume)
-    if (!settings.transient) refuseUnfinishedMove(volume)
+    if (!settings.transient) refuseUnfinishedImport(volume)
     refuseUnlessOwner(state, volume.id, self, settings)
     const isVhost = settings.kind === 'vhost-user'
     const socket = settings.tls ? this.#init.socketPath : this.#socketFor(state, volume, settings)

@@ -276,7 +276,7 @@ export const VolumeSchema = Model('Volume', {
     ],
     {
       description:
-        'an incomplete volume belongs to an import that has not finished; a deleted volume is in the recycle bin; a retained one was purged, but clones depend on its snapshots; a restricted client knows no state',
+        'an incomplete volume is still being filled by an import, a stream, a restore or a new mirror; a deleted volume is in the recycle bin; a retained one was purged, but clones depend on its snapshots; a restricted client knows no state',
     },
   ),
   /**

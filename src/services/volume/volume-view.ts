@@ -4,7 +4,6 @@
 
 import type { Static } from 'typebox'
 import { limitsInForce } from '../../common/io-limits.ts'
-import { importLabel, liveSwitchPrefix } from '../../common/labels.ts'
 import type { DataMethods } from '../../data/protocol.ts'
 import type { IscsiTarget } from '../../data/state.ts'
 import {
@@ -37,6 +36,7 @@ import {
 import { exportedName } from '../../state/exports/tls-exports.ts'
 import { isTransferExport } from '../../state/exports/transfer-exports.ts'
 import { isClientView } from '../../state/grants.ts'
+import { incompleteIn } from '../../state/incomplete.ts'
 import { fullName, parentOf, policiesReadBy, volumeWithId } from '../../state/lookups.ts'
 import { cutOffVolumes } from '../cluster/availability/cut-off-peers.ts'
 import { effectivePolicyState } from '../cluster/blocked-io.ts'
@@ -118,6 +118,7 @@ export function volumeStates(
     policies.map(one => [one.id, effectivePolicyState(state, one, presenceOf)]),
   )
   const cutOff = cutOffVolumes(state)
+  const isIncomplete = incompleteIn(state)
   return volume => {
     if (!isActive(volume)) return deletionState(volume)
     if (cutOff.has(volume.id)) return 'blocked'
@@ -191,10 +192,6 @@ function viewOf(
     former_names: renamed.get(`${volume.id}`) ?? [],
     created_at: new Date(volume.created_ms).toISOString(),
   }
-}
-
-function isIncomplete({ labels }: VolumeRecord): boolean {
-  return importLabel in labels && !labels[importLabel]!.startsWith(liveSwitchPrefix)
 }
 
 function deletionState(volume: VolumeRecord): VolumeView['state'] {

@@ -5,7 +5,7 @@
 import type { Timing } from '../../common/calendar.ts'
 import { formatInterval } from '../../common/duration.ts'
 import { isScratch, matchesLabels, scheduleLabel } from '../../common/labels.ts'
-import { isUnfinishedMove } from '../../common/unfinished-moves.ts'
+import { isUnfinishedImport } from '../../common/unfinished-imports.ts'
 import type { Command, DocumentWrite } from '../../data/command.ts'
 import { Collection, writeCommands } from '../../data/documents.ts'
 import {
@@ -204,7 +204,7 @@ export function schedulesOf(state: ClusterState, volume: VolumeRecord): NamedSch
 /** Returns the volumes that can be protected: not those that a mirror, restore or live move writes. */
 export function protectableVolumes(state: ClusterState, among = state.volumes): VolumeRecord[] {
   const reserved = reservedVolumes(state)
-  return among.filter(one => isActive(one) && !reserved.has(one.id) && !isUnfinishedMove(one))
+  return among.filter(one => isActive(one) && !reserved.has(one.id) && !isUnfinishedImport(one))
 }
 
 /**

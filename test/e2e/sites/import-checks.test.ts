@@ -5,11 +5,11 @@ import { join } from 'node:path'
 import { constants, gzipSync, zstdCompressSync } from 'node:zlib'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { inspectImage } from '../../../src/cli/import/image.ts'
-import { redact } from '../../../src/cli/import/layers.ts'
-import { sectorWarning } from '../../../src/cli/import/partition-table.ts'
-import { Staging } from '../../../src/cli/import/staging.ts'
 import { ShoalError } from '../../../src/common/errors.ts'
+import { inspectImage } from '../../../src/images/image.ts'
+import { redact } from '../../../src/images/layers.ts'
+import { sectorWarning } from '../../../src/images/partition-table.ts'
+import { Staging } from '../../../src/images/staging.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { noise } from '../../helpers/cluster/site.ts'
 import { sampleDisk } from '../../helpers/disk-image.ts'
@@ -94,7 +94,7 @@ test('a checkpoint of Hyper-V and a snapshot of ESXi are named, not called damag
 async function unpack(script: string): Promise<string> {
   const work = mkdtempSync(join(dir, 'archive-'))
   await tool('bash', '-ec', `cd "$0"; ${script}`, work)
-  const staging = new Staging('v', join(work, 'a'), { showsProgress: false })
+  const staging = new Staging('v', join(work, 'a'), {})
   try {
     const path = await staging.prepare(undefined, false)
     const image = await inspectImage(path, { extents: staging.extents })

@@ -5,10 +5,10 @@ import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { Destination } from '../../../src/cli/import/destination.ts'
-import { inspectImage } from '../../../src/cli/import/image.ts'
-import { imageFormats } from '../../../src/cli/import/layers.ts'
-import { Staging } from '../../../src/cli/import/staging.ts'
 import { ShoalError } from '../../../src/common/errors.ts'
+import { inspectImage } from '../../../src/images/image.ts'
+import { imageFormats } from '../../../src/images/layers.ts'
+import { Staging } from '../../../src/images/staging.ts'
 import { before } from '../../helpers/before.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { Site } from '../../helpers/cluster/site.ts'
@@ -66,7 +66,7 @@ const kinds: Record<string, string> = {
 async function tryImport(path: string): Promise<boolean> {
   const volume = `v${++count}`
   const destination = new Destination(site.api, { volume, policy: null, block_size: 512 })
-  const staging = new Staging(volume, path, { showsProgress: false })
+  const staging = new Staging(volume, path, {})
   try {
     const prepared = await staging.prepare(undefined, false)
     const image = await inspectImage(prepared, { followsReferences: true })

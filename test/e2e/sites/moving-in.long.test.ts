@@ -206,29 +206,29 @@ test('an import takes over no other volume', async () => {
 
 test('a download continues only with the same version, and has its checksum', async () => {
   const versions = [gzipSync(sampleDisk(5)), gzipSync(disk)]
-  let [version, breaks] = [0, true]
+  let [version, changesAfter] = [0, Infinity]
   const starts: number[] = []
   const server = createServer(({ headers }, response) => {
+    if (starts.length === changesAfter) version = 1
     const file = versions[version]!
     const start = Number(/\d+/.exec(headers.range ?? '0'))
     const range = { 'content-range': `bytes ${start}-${file.length - 1}/${file.length}` }
     const fields = { etag: `"${version}"`, 'content-length': file.length - start }
     starts.push(start)
     response.writeHead(start ? 206 : 200, start ? { ...fields, ...range } : fields)
-    if (breaks) response.write(file.subarray(start, start + 100_000), () => response.socket!.end())
+    const breaks = starts.length === 1
+    if (breaks) response.write(file.subarray(0, 100_000), () => response.socket!.end())
     else response.end(file.subarray(start))
   })
   await once(server.listen(0, '127.0.0.1').unref(), 'listening')
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/disk.img.gz?secret=1`
   const line = (name: string, of = version) =>
     `volume import ${name} ${url} --checksum ${hash('sha256', versions[of]!)}`
-  for (const name of ['same', 'changed'])
-    assert.not.match(await site.run(line(name), exitCode.failed), 'secret')
-  breaks = false
-  await site.run(line('same'))
-  version = 1
+  assert.not.match(await site.run(line('same')), 'secret')
+  assert.equal(starts.splice(0), [0, 99_999])
+  changesAfter = 1
   await site.run(`volume import changed ${url}`)
-  assert.equal(starts, [0, 0, 99_999, 99_999, 0])
+  assert.equal(starts, [0, 99_999, 0])
   await site.assertContent('same', sampleDisk(5))
   await site.assertContent('changed', disk)
   assert.match(await site.run(line('wrong', 0), exitCode.usage), 'does not have this checksum')

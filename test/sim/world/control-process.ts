@@ -68,6 +68,7 @@ export class ControlProcess extends Process {
     })
     this.services = { ...services, localUser: async () => 'root' }
     services.sites.start(log, loops)
+    services.taskRunner.start(log)
     const pass = () => services.transfers.sessions.sweep().then(() => Infinity)
     const sweeper = loops.create({
       task: 'sweep the transfers',
@@ -75,7 +76,12 @@ export class ControlProcess extends Process {
       retryMs: 1_000,
       gapMs: 1_000,
     })
-    this.#woken = [new LeaderLoops({ ...parts, services }), services.sites, sweeper]
+    this.#woken = [
+      new LeaderLoops({ ...parts, services }),
+      services.sites,
+      services.taskRunner,
+      sweeper,
+    ]
     this.state.onChange(() => {
       for (const loop of this.#woken) loop.wake()
     })

@@ -23,14 +23,14 @@ const adminOnly = [
   /^cluster\.(init|join|leave|token|recover.*|set|upgrade)$/,
   /^(authority\.(begin|finish|cancel)|peer\.exposure)$/,
   /^(token\.(create|list|renew|revoke.*)|project\.(create|set|delete))$/,
-  /^(disk\.(add|check_add|scan|remove)|peer\.remove|policy\.(create|delete)|volume\.(bench|recover))$/,
+  /^(disk\.(add|check_add|replace|scan|remove)|peer\.remove|policy\.(create|delete)|volume\.(bench|recover))$/,
   /^peer\.set_access$/,
-  /^qualify\./,
+  /^(qualify\.|import\.download)/,
 ]
 /** What a token of a project may use that names no volume. */
 const unnamed = `token.whoami sign_in.end version.show peer.list peer.show policy.list policy.show
   capacity.show project.show export.show device.show
-  project.list volume.list volume.list_deleted task.list device.list export.list
+  project.list volume.list volume.list_deleted task.list task.show task.cancel device.list export.list
   event.list history.list backup.status transfer.hold transfer.end channel.wait
   host.list named_schedule.list apply.lock apply.unlock identity.list`.split(/\s+/)
 
@@ -93,6 +93,7 @@ const named: Record<string, (v: string) => { query?: string; body?: object; path
     ...['hosts', 'read_only_hosts', 'remove_hosts'].map(key => ({ body: { [key]: [v] } })),
   ],
   'transfer.send': volume => [{ body: { volume, to: 's' } }],
+  'import.upload': v => [{ query: `volume=${v}` }],
   'transfer.import': volume => [{ body: { volume } }],
   'transfer.receive': volume => [{ body: { volume, to: 's', size: 4096 } }],
   'backup.list': v => [{ path: target, query: `volume=${v}` }],

@@ -2,8 +2,12 @@
 // faults. `npm test` runs a sample of the mutants.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import type { Mutant } from '../../../src/common/mutants.ts'
-import { commandLine, expectDetection, recordedSeeds } from '../../sim/recorded-seeds.ts'
+import {
+  commandLine,
+  expectDetection,
+  type Mutant,
+  recordedSeeds,
+} from '../../sim/recorded-seeds.ts'
 import { runSeed } from '../../sim/run.ts'
 
 const test = suite('mutants of the control plane')

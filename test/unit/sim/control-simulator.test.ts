@@ -2,10 +2,14 @@
 // share a file, because the first seeds of a process take several times as long as the others.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import type { Mutant } from '../../../src/common/mutants.ts'
 import { missingCommands, rare } from '../../sim/commands.ts'
 import { rounds, workloads } from '../../sim/plan.ts'
-import { commandLine, expectDetection, recordedSeeds } from '../../sim/recorded-seeds.ts'
+import {
+  commandLine,
+  expectDetection,
+  type Mutant,
+  recordedSeeds,
+} from '../../sim/recorded-seeds.ts'
 import { runSeed } from '../../sim/run.ts'
 
 const test = suite('control simulator')

@@ -7,14 +7,16 @@ import { type Role, roles } from '../../../common/roles.ts'
 import { Message } from '../components/ui.tsx'
 import type { Action, Field } from '../data/action.ts'
 
-type Task = Pick<Reply<'task.show'>, 'id' | 'kind' | 'state'>
+type Task = Pick<Reply<'task.show'>, 'id' | 'kind' | 'state' | 'started_at'>
 
 const cancellableKinds = ['drain', 'replace', 'scrub', 'flatten', 'convert']
 const pausableKinds = [...cancellableKinds, 'rebuild', 'resync', 'rebalance', 'merge']
 
 /** Returns what can be done with a task in its state. */
 export function taskActions(task: Task): Action[] {
-  if (['done', 'failed'].includes(task.state) || !pausableKinds.includes(task.kind)) return []
+  if (['done', 'failed', 'undoing'].includes(task.state)) return []
+  if (task.started_at) return [cancelTask(task)]
+  if (!pausableKinds.includes(task.kind)) return []
   return [togglePause(task), ...(cancellableKinds.includes(task.kind) ? [cancelTask(task)] : [])]
 }
 

@@ -2,13 +2,12 @@
 import type { Reply } from '../../../api/contract.ts'
 import { defaults } from '../../../common/defaults.ts'
 import { parsePositiveDuration } from '../../../common/duration.ts'
-import { ShoalError } from '../../../common/errors.ts'
 import { parseSize } from '../../../common/units.ts'
 import { Callout, Message } from '../components/ui.tsx'
 import type { Action, Field, Form } from '../data/action.ts'
 import type { ConsoleClient } from '../data/client.ts'
 import { show } from '../data/text.ts'
-import { previewPlan } from './plan.tsx'
+import { Plan, previewPlan } from './plan.tsx'
 
 type Disk = Reply<'disk.show'>
 type Peer = Reply<'peer.show'>
@@ -85,42 +84,40 @@ export function addDisk(peer: string): Action {
   }
 }
 
-/** Adds a disk, and then removes the old one if it has failed, or else drains it. */
+/** Returns the console's action for `shoal disk replace`. */
 export function replaceDisk(disk: Disk): Action {
   const { id, peer } = disk
   const isFailed = hasFailed(disk)
-  // If the second step fails, another attempt must not repeat the first.
-  let added: Disk | undefined
+  let confirm: string | undefined
+  const call = (client: ConsoleClient, form: Form, dry_run: boolean) => {
+    const body = { ...newDisk(form), wipe: form.isSet('wipe'), confirm, dry_run }
+    return client.call('disk.replace', { params: { id }, body })
+  }
   return {
     label: 'Replace',
     title: `Replace disk ${id}`,
     submitLabel: 'Replace disk',
     role: 'admin',
     isDestructive: isFailed,
-    description: isFailed
-      ? `The failed drive is ${describeDrive(disk)}. It is removed permanently, and its data is rebuilt from the other replicas.`
-      : `The data of ${describeDrive(disk)} moves to the other disks. Remove it once it is empty.`,
+    description: `The ${isFailed ? 'failed' : 'old'} drive is ${describeDrive(disk)}.`,
     fields: newDiskFields(peer),
     preview: async (client, form) => {
-      // The new disk will take the replicas, so only the loss of data is an obstacle.
-      const query = { force: true, allow_degraded: true }
-      if (isFailed) await client.call('disk.check_removal', { params: { id }, query })
-      return added ? null : checkNewDisk(client, peer, form)
+      const { effects, confirmation, forecast } = await call(client, form, true)
+      confirm = confirmation ?? undefined
+      return (
+        <>
+          <p>This will {effects.join('; ')}.</p>
+          <Plan plan={{ ...forecast, risks: [] }} />
+        </>
+      )
     },
-    confirm: form => (form.isSet('wipe') ? form.word('path') : isFailed ? String(id) : null),
+    confirm: () => confirm ?? null,
     command: form =>
-      `${addCommand(peer, form)}\n${isFailed ? `shoal disk remove ${id} --force` : `shoal disk drain ${id}`}`,
+      `shoal disk replace ${id} ${form.word('path')}${form.flags({ size: 'size', wipe: 'wipe' })}`,
     run: async (client, form) => {
-      added ??= await add(client, peer, form)
-      const change = { type: 'disk_state', disk: id, state: 'draining' } as const
-      const retired = isFailed
-        ? client.call('disk.remove', { peer, params: { id }, query: { force: true } })
-        : client.call('placement.change', { body: { change } })
-      await retired.catch(({ code, message, why, next }: ShoalError) => {
-        throw new ShoalError(code, `disk ${added!.id} was added, but: ${message}`, { why, next })
-      })
-      location.hash = `#/disks/${added.id}`
-      return `Disk ${added.id} is replacing disk ${id}`
+      await call(client, form, false)
+      location.hash = '#/disks'
+      return `Disk ${id} is being replaced in the background`
     },
   }
 }

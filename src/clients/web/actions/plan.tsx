@@ -20,6 +20,11 @@ export async function previewPlan(
 ) {
   const body = { change, bytes_per_second }
   const plan = await client.call('placement.plan', { ...(peer && { peer }), body })
+  return <Plan plan={plan} emptied={emptied} />
+}
+
+/** Shows a plan. `emptied` is as for `previewPlan`. */
+export function Plan({ plan, emptied = 0 }: { plan: Reply<'placement.plan'>; emptied?: number }) {
   const facts = {
     Moves: counted(plan.moved, 'replica'),
     Data: show.size(plan.moved_bytes),

@@ -2,7 +2,16 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
+import type { ErrorCode } from '../../../common/errors.ts'
 import { Model, Nullable } from '../../../common/schemas.ts'
+
+/** Why a task has failed, or why its last attempt has. It has the fields of the error of a request. */
+const TaskErrorSchema = Model('TaskError', {
+  code: Type.Unsafe<ErrorCode>(Type.String()),
+  message: Type.String(),
+  why: Nullable(Type.String()),
+  hint: Nullable(Type.String()),
+})
 
 /** A background task. `done` and `total` are in `unit`. */
 export const TaskSchema = Model('Task', {
@@ -18,4 +27,16 @@ export const TaskSchema = Model('Task', {
   eta_seconds: Nullable(Type.Number()),
   /** PG members that remain to be copied or moved away; null if that does not apply to the task. */
   members_left: Nullable(Type.Integer()),
+  started_at: Type.Optional(Type.String({ description: 'set if the task keeps its outcome' })),
+  ended_at: Type.Optional(
+    Type.String({ description: 'set once the task is done, failed or cancelled' }),
+  ),
+  error: Type.Optional(TaskErrorSchema),
+  result: Type.Optional(
+    Type.Unsafe<Record<string, unknown>>({
+      type: 'object',
+      additionalProperties: true,
+      description: 'what the task has produced; the fields depend on its kind',
+    }),
+  ),
 })

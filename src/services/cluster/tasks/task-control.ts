@@ -1,5 +1,6 @@
 // Implements `shoal task show`, `pause`, `resume` and `cancel`. It translates the ID of a task into the
 // cluster command that controls it. The API routes call this service.
+
 import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { PausableTask } from '../../../data/command.ts'
@@ -20,6 +21,7 @@ import type { PlacementService } from '../planning/placement-service.ts'
 import type { Replacements } from '../replacement/replacements.ts'
 import { allSweeps } from '../sweeps.ts'
 import { type Movement, rebalanceId, rebuildId } from './movement.ts'
+import type { RecordedTasks } from './recorded-tasks.ts'
 import { idleScrubTask, type RunningScrub, scrubbedDisk } from './scrub-tasks.ts'
 import type { TaskView } from './task-view.ts'
 import { volumesWithWipeTask } from './wipe-tasks.ts'
@@ -34,6 +36,7 @@ export interface TaskControlInit {
    * task.
    */
   protection: { planCancellation: (id: string) => Promise<Cancellation | undefined> }
+  recorded: RecordedTasks
   list: () => Promise<TaskView[]>
   runningScrubs: () => Promise<readonly RunningScrub[]>
 }
@@ -48,18 +51,21 @@ export class TaskControl {
     this.#init = init
   }
 
-  /** Returns a task. The rebuild, the rebalance and the scrub of a disk exist even without work. */
-  async show(id: string): Promise<TaskView> {
+  /**
+   * Returns a task, or its outcome. The rebuild, the rebalance and the scrub of a disk exist even without
+   * work. A caller with a `prefix` finds only the tasks that such a caller has started.
+   */
+  async show(id: string, prefix: string | null = null): Promise<TaskView> {
+    const recorded = await this.#init.recorded.find(id, prefix)
+    if (recorded) return recorded
+    if (prefix !== null) throw noSuchTask(id)
     const found = (await this.#init.list()).find(task => task.id === id)
     if (found) return found
     if (id === rebalanceId || id === rebuildId) return this.#init.movement.idleTask(id)
     const disk = scrubbedDisk(id)
     const state = disk === null ? null : await this.#cluster.state()
     if (state?.disks.some(one => one.id === disk)) return idleScrubTask(state, disk!)
-    throw new ShoalError('not_found', `no such task: ${id}`, {
-      why: 'it has finished or was never started',
-      next: 'shoal task list shows the current tasks',
-    })
+    throw noSuchTask(id)
   }
 
   /**
@@ -69,7 +75,7 @@ export class TaskControl {
    */
   async setPaused(id: string, isPaused: boolean): Promise<TaskView> {
     const task = await this.show(id)
-    if ([rebalanceId, 'drain', 'replace'].includes(task.kind)) {
+    if ([rebalanceId, 'drain', 'replace', 'replace_disk'].includes(task.kind)) {
       await this.#init.movement.pause(isPaused)
       return this.show(rebalanceId)
     }
@@ -87,8 +93,9 @@ export class TaskControl {
    * or key, which is reversed. A dry run only checks. The result's message describes what remains.
    * @throws ShoalError `refused` for any other task.
    */
-  async cancel(id: string, isDryRun: boolean): Promise<TaskView> {
-    const task = await this.show(id)
+  async cancel(id: string, isDryRun: boolean, prefix: string | null = null): Promise<TaskView> {
+    const task = await this.show(id, prefix)
+    if (task.started_at !== undefined) return this.#init.recorded.cancel(task, isDryRun)
     if (task.kind === 'scrub' && task.state === 'done') return task
     const { effect, run } = await this.#planCancellation(task)
     if (isDryRun) return { ...task, message: effect }
@@ -171,6 +178,13 @@ interface Cancellation {
   run: () => Promise<unknown>
 }
 
+function noSuchTask(id: string): ShoalError {
+  return new ShoalError('not_found', `no such task: ${id}`, {
+    why: 'it has finished or was never started',
+    next: 'shoal task list shows the current tasks, and with --finished those that have ended',
+  })
+}
+
 function describeReturn(state: ClusterState, volume: VolumeRecord): string {
   const { name, conversion, rekey } = volume
   const { from, to } = conversionOf(volume)!
@@ -186,7 +200,7 @@ function pausableTask(state: ClusterState, task: TaskView): PausableTask {
   if (task.kind === 'scrub') return { kind: 'scrub', disk: scrubbedDisk(task.id)! }
   const sweep = allSweeps(state).find(one => one.id === task.id)
   if (sweep) return { kind: sweep.kind === 'merge' ? 'merge' : 'copy', volume: sweep.volume.id }
-  if (['backup', 'restore', 'verify', 'mirror', 'convert'].includes(task.kind)) {
+  if (task.started_at || ['backup', 'restore', 'verify', 'mirror', 'convert'].includes(task.kind)) {
     throw new ShoalError('unsupported', `${task.id} cannot be paused as a task`, {
       next: `see how to stop it: shoal task cancel ${task.id} --dry-run`,
     })

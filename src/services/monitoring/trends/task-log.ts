@@ -1,5 +1,8 @@
 // Remembers the background tasks that have ended. Running tasks are derived from the current state and
 // leave no trace, so `TrendRecorder` shows this log the list at intervals.
+import type { ClusterState } from '../../../data/state.ts'
+import { taskName, taskOutcomes } from '../../../state/documents/tasks.ts'
+import { outcomeView } from '../../cluster/tasks/recorded-tasks.ts'
 import type { TaskView } from '../../cluster/tasks/task-view.ts'
 
 /** A task and the cluster times, in ms, between which it was listed. */
@@ -28,7 +31,7 @@ const finalStates = ['done', 'failed', 'cancelled']
 export function observeTasks(log: TaskLog, tasks: readonly TaskView[], nowMs: number): TaskLog {
   const known = new Map(log.listed.map(task => [task.id, task]))
   const isFinal = (task?: FinishedTask) => task !== undefined && finalStates.includes(task.state)
-  const notable = tasks.filter(task => !routineKinds.includes(task.kind))
+  const notable = tasks.filter(task => !routineKinds.includes(task.kind) && !task.started_at)
   const listed = notable.map(({ id, kind, state, total, unit, message }) => {
     const started_ms = known.get(id)?.started_ms ?? nowMs
     return { id, kind, state, total, unit, message, started_ms, ended_ms: nowMs }
@@ -42,4 +45,18 @@ export function observeTasks(log: TaskLog, tasks: readonly TaskView[], nowMs: nu
       .map(task => ({ ...task, state: 'ended', message: null, ended_ms: nowMs })),
   ]
   return { listed, finished: [...log.finished, ...ended].slice(-finishedMax) }
+}
+
+/** Adds the outcomes in the cluster state to the `logged` tasks. An outcome replaces the entry of its work. */
+export function withOutcomes(logged: readonly FinishedTask[], state: ClusterState): FinishedTask[] {
+  const outcomes = [...taskOutcomes.all(state).values()].map(outcome => {
+    const { id, kind, state, total, unit, message } = outcomeView(outcome)
+    const { started_ms, ended_ms } = outcome
+    return { id, kind, state, total, unit, message, started_ms, ended_ms }
+  })
+  const byName = Map.groupBy(outcomes, one => taskName(one.id))
+  const hasOutcome = ({ id, started_ms, ended_ms }: FinishedTask) =>
+    byName.get(id)?.some(one => one.started_ms <= ended_ms && started_ms <= one.ended_ms)
+  const all = [...logged.filter(one => !hasOutcome(one)), ...outcomes]
+  return all.sort((a, b) => a.ended_ms - b.ended_ms)
 }

@@ -1,9 +1,10 @@
 // Records the verifications that an operator's request runs, so that every peer lists them as tasks. Unlike
 // a job, such a verification ends with its request, so its record expires unless it is renewed.
+import { whileTicking } from '../../../common/ticking.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { Collection } from '../../../data/documents.ts'
 import type { ClusterState } from '../../../data/state.ts'
-import { type SiteContext, whileTicking } from '../jobs/job.ts'
+import type { SiteContext } from '../jobs/job.ts'
 
 /** The interval between two renewals of a record. A shorter verification gets none. */
 const renewalMs = 3_000

@@ -5,6 +5,7 @@
 import { ShoalError, toShoalError } from '../../../common/errors.ts'
 import { mutant } from '../../../common/mutants.ts'
 import { timeStamp } from '../../../common/names.ts'
+import { whileTicking } from '../../../common/ticking.ts'
 import { formatSize } from '../../../common/units.ts'
 import type { Command, RestoreStep } from '../../../data/command.ts'
 import type { ClusterState, PlannedSnapshot, RestoreJobRecord } from '../../../data/state.ts'
@@ -28,7 +29,6 @@ import {
   type Job,
   jobExport,
   type SiteContext,
-  whileTicking,
 } from '../jobs/job.ts'
 import type { Placement } from '../jobs/queues.ts'
 import type { Archive, Chain } from './archive.ts'

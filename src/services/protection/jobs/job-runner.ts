@@ -9,18 +9,13 @@ import { toShoalError } from '../../../common/errors.ts'
 import { invariant } from '../../../common/invariant.ts'
 import type { Log } from '../../../common/log.ts'
 import type { Loop, Loops } from '../../../common/loop.ts'
+import { whileTicking } from '../../../common/ticking.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { ClusterState, JobError, JobStatus } from '../../../data/state.ts'
 import { projectLookup } from '../../../state/documents/projects.ts'
 import { restoreJobId } from '../../../state/sites.ts'
 import { Bandwidth } from './bandwidth.ts'
-import {
-  type Attempt,
-  afterOtherSnapshots,
-  type Job,
-  type SiteContext,
-  whileTicking,
-} from './job.ts'
+import { type Attempt, afterOtherSnapshots, type Job, type SiteContext } from './job.ts'
 import { type FullQueues, fullQueues, peerOf, queueOf } from './queues.ts'
 import { byUrgency, planTurns } from './turns.ts'
 

@@ -2,7 +2,7 @@
 // have in common.
 
 import type { Timing } from '../../../common/calendar.ts'
-import { type Clock, sleep } from '../../../common/clock.ts'
+import type { Clock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { Applied, Command, JobExport } from '../../../data/command.ts'
@@ -159,28 +159,6 @@ export async function whileOpen<T>(
   } finally {
     signal.removeEventListener('abort', close)
     close()
-  }
-}
-
-/** Calls `tick` every `ms` while `work` runs, never twice at once, and ignores its failures. */
-export async function whileTicking<T>(
-  ms: number,
-  tick: () => Promise<unknown>,
-  work: () => Promise<T>,
-): Promise<T> {
-  const ended = new AbortController()
-  const ticks = async () => {
-    while (!ended.signal.aborted) {
-      await sleep(ms, ended.signal)
-      if (!ended.signal.aborted) await tick().catch(() => undefined)
-    }
-  }
-  const ticking = ticks()
-  try {
-    return await work()
-  } finally {
-    ended.abort()
-    await ticking
   }
 }
 

@@ -4,7 +4,7 @@
 import { poll, sleep } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { isSnapshotName } from '../../../common/names.ts'
-import { refuseUnfinishedMove } from '../../../common/unfinished-moves.ts'
+import { refuseUnfinishedImport } from '../../../common/unfinished-imports.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { Command } from '../../../data/command.ts'
 import {
@@ -114,7 +114,7 @@ function planTarget(state: ClusterState, request: NewTarget) {
     requireSame(existing, request, access, named)
     return null
   }
-  refuseUnfinishedMove(volume)
+  refuseUnfinishedImport(volume)
   refuseIfAttached(state, volume)
   const name = request.target?.toLowerCase() ?? defaultName(state, volume)
   const peers = named.length > 0 ? named : chooseGateways(state)

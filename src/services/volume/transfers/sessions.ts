@@ -5,11 +5,13 @@
 import type { Clock } from '../../../common/clock.ts'
 import { repeatAdvised, ShoalError } from '../../../common/errors.ts'
 import { invariant } from '../../../common/invariant.ts'
+import { importLabel } from '../../../common/labels.ts'
 import type { Random } from '../../../common/random.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type ExportRecord, isActive, snapshotsOf, type Undo } from '../../../data/state.ts'
 import { openAttemptsMax } from '../../../state/exports/readers.ts'
 import { transferOf } from '../../../state/exports/transfer-exports.ts'
+import { unmark } from '../../../state/incomplete.ts'
 
 /** Dependencies of `Sessions`. */
 export interface SessionsInit {
@@ -191,7 +193,11 @@ export class Sessions {
   async #undo(id: number, { base, to }: Undo): Promise<void> {
     const volume = (await this.#cluster.state()).volumes.find(one => one.id === id)
     if (!volume || !isActive(volume) || volume.attachments.length > 0) return
-    if (snapshotsOf(volume).some(one => one.name === to)) return
+    if (snapshotsOf(volume).some(one => one.name === to)) {
+      // The stream is complete, and only its last commit may be missing.
+      if (base === null && importLabel in volume.labels) await this.#cluster.change(unmark(id))
+      return
+    }
     await this.#cluster.change(
       base === null
         ? { type: 'delete_volume', volume: id }

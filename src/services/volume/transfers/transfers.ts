@@ -3,6 +3,7 @@
 
 import type { Static } from 'typebox'
 import { repeatAdvised, ShoalError } from '../../../common/errors.ts'
+import { importLabel } from '../../../common/labels.ts'
 import { checkName, parseSnapshotName } from '../../../common/names.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import {
@@ -17,11 +18,13 @@ import { countLosses } from '../../../state/documents/accepted-loss.ts'
 import { refuseIfPeerRemoved } from '../../../state/exports/held-elsewhere.ts'
 import { canonicalName } from '../../../state/exports/held-names.ts'
 import { transferOf } from '../../../state/exports/transfer-exports.ts'
+import { unmark } from '../../../state/incomplete.ts'
 import { plaintextError } from '../../../state/keys.ts'
 import { findVolume } from '../../../state/lookups.ts'
 import { cutGroup, newIdentity } from '../snapshots/cut.ts'
 import { readIndexUsage, refuseFullIndex } from '../snapshots/space.ts'
 import type { Volumes } from '../volumes.ts'
+import { completeImport, cutTimeoutMs, snapshotImport } from './partial-volume.ts'
 import type { DiffSchema, DigestSchema } from './schemas.ts'
 import { endedError, Sessions, type SessionsInit } from './sessions.ts'
 import {
@@ -53,12 +56,6 @@ export type DigestView = Static<typeof DigestSchema>
 
 /** One page of changed ranges. `next` is the offset of the next page, or null after the last. */
 export type DiffView = Static<typeof DiffSchema>
-
-/**
- * How long to wait for the snapshot that ends a received stream. A failure to take it discards the
- * whole stream, so it is worth a long wait.
- */
-const cutTimeoutMs = 120_000
 
 /** The service that compares, sends and receives snapshots. */
 export class Transfers {
@@ -223,6 +220,7 @@ export class Transfers {
       return async () => {
         await this.#refuseLossSince(state, volume)
         await this.#takeSnapshot(id, prepared, target)
+        if (found === null) await this.#cluster.change(unmark(volume.id))
       }
     })
     return {
@@ -234,20 +232,30 @@ export class Transfers {
   }
 
   /**
-   * Exports the volume of an unfinished import for writing. Its content stays however the transfer ends.
+   * Exports the volume of an unfinished import for writing. Completing the transfer takes the `snapshot`,
+   * and gives the volume its final name. Its content stays however the transfer ends.
    * @throws ShoalError `not_found`; `conflict` for any other volume; `busy` if it is in use.
    */
   async continueImport(
-    name: string,
+    { volume: name, snapshot }: { volume: string; snapshot?: string | undefined },
     signal: AbortSignal,
   ): Promise<TransferView & { size: number }> {
     await this.sessions.sweep()
     const state = await this.#cluster.state()
     refuseIfPeerRemoved(state, this.#init.selfId())
     const volume = findUnfinishedImport(state, name)
+    if (snapshot !== undefined) checkName('snapshot', snapshot)
     const id = await this.sessions.begin(signal, async id => {
-      await this.#ownedVolume(id, await this.sessions.export(id, volume.id))
-      return undefined
+      const lock = await this.sessions.export(id, volume.id)
+      await this.#ownedVolume(id, lock)
+      return async () => {
+        const context = { ...this.#init, cluster: this.#cluster }
+        if (snapshot !== undefined)
+          await snapshotImport(context, await this.#ownedVolume(id, lock), snapshot)
+        await this.#cluster.change(async now =>
+          completeImport(now, await this.#ownedVolume(id, lock)),
+        )
+      }
     })
     const exported = canonicalName(volume)
     return { id, socket: this.#init.socketPath, export: exported, size: volume.size_bytes }
@@ -262,7 +270,9 @@ export class Transfers {
         next: 'choose another name; to update a received copy, send an incremental stream with --from',
       })
     }
-    const volume = await this.#init.volumes.create({ name, size, policy, block_size, encrypt })
+    const labels = { [importLabel]: name }
+    const wanted = { name, size, policy, block_size, encrypt, labels }
+    const volume = await this.#init.volumes.create(wanted)
     const armed = await this.sessions.export(id, volume.id, { base: null, to })
     await this.#refuseFullIndex(await this.#ownedVolume(id, armed))
     return armed

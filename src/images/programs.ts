@@ -8,14 +8,15 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
-import { ShoalError } from '../../common/errors.ts'
-import { isInPath } from '../../common/os/program-path.ts'
+import { ShoalError } from '../common/errors.ts'
+import { isInPath } from '../common/os/program-path.ts'
 
 /** The packages of the programs whose name is not that of their package. */
 const packages: Record<string, string> = {
   blkid: 'util-linux',
   'qemu-img': 'qemu-utils or qemu-img',
   'qemu-io': 'qemu-utils or qemu-img',
+  'qemu-nbd': 'qemu-utils or qemu-img',
   setpriv: 'util-linux',
   virsh: 'libvirt-clients or libvirt-client',
   xz: 'xz-utils or xz',

@@ -3,7 +3,8 @@
 
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { type PartitionTable, parseTable } from '../../filesystems/partition-table.ts'
+import { volumeSizeFor } from '../common/unfinished-imports.ts'
+import { type PartitionTable, parseTable } from '../filesystems/partition-table.ts'
 import { runOrThrow, withScratchDir } from './programs.ts'
 
 const startBytes = 8192
@@ -36,4 +37,14 @@ export function sectorWarning(
   if (table === null) return null
   if (table.sectorBytes === 4096) return 'only UEFI firmware boots from such a volume'
   return `the image is ${table.sectorBytes ? '' : 'probably '}for sectors of 512 bytes: ${advice}`
+}
+
+/** Returns what the operator should know about a new volume with blocks of `blockBytes` for an image. */
+export function importWarnings(
+  { table, size }: { table: PartitionTable | null; size: number },
+  blockBytes: 512 | 4096,
+): string[] {
+  const padding = volumeSizeFor(size, blockBytes) - size
+  const larger = `the volume is ${padding} bytes larger than the disk, and ends in zeros`
+  return [sectorWarning(table, blockBytes) ?? [], padding > 0 ? larger : []].flat()
 }

@@ -4,8 +4,8 @@
 
 import { basename, dirname, join, normalize } from 'node:path'
 import type { Readable } from 'node:stream'
-import { ShoalError } from '../../common/errors.ts'
-import { readStreamBytes, readTextStream } from '../../common/os/bounded-input.ts'
+import { ShoalError } from '../common/errors.ts'
+import { readStreamBytes, readTextStream } from '../common/os/bounded-input.ts'
 import { type Exit, start } from './programs.ts'
 
 /** One file in an archive. */

@@ -6,15 +6,16 @@ import { hash } from 'node:crypto'
 import { closeSync, existsSync, openSync } from 'node:fs'
 import { lstat, mkdir, readFile, realpath, rm, stat, statfs, truncate } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
-import { sleep } from '../../common/clock.ts'
-import { ShoalError } from '../../common/errors.ts'
-import { Progress } from '../../common/text/progress.ts'
-import { native } from '../../native.ts'
+import { sleep } from '../common/clock.ts'
+import { ShoalError, toShoalError } from '../common/errors.ts'
+import { formatSize } from '../common/units.ts'
+import { native } from '../native.ts'
 import { Archive, type ArchivedFile, damagedError, unpackError } from './archive.ts'
 import { containerOfFile } from './image.ts'
 import { isAddress, readAt, redact } from './layers.ts'
 import { type Exit, type Program, run, start } from './programs.ts'
-import { isProtectedAtRest } from './protected-storage.ts'
+import type { ProgressSink } from './progress.ts'
+import { refuseUnprotected } from './protected-storage.ts'
 
 const pollMs = 250
 /** A peer whose root file system is full stops voting, so an import leaves this much free. */
@@ -41,6 +42,31 @@ export function isUrl(source: string): boolean {
   return /^https?:\/\//.test(source)
 }
 
+/** @throws ShoalError `usage` unless `source` is an http or https URL. */
+export function checkUrl(source: string): void {
+  if (isUrl(source) && !/[\s\p{Cc}]/u.test(source) && URL.canParse(source)) return
+  throw new ShoalError('usage', 'the URL of the image is not valid', {
+    next: 'use an http or https URL, and percent-encode spaces and other special characters',
+  })
+}
+
+/**
+ * Checks a temporary file that is growing, and has `size` bytes.
+ * @throws ShoalError `no_space` if its file system is nearly full; `too_large` beyond `bytesMax`.
+ */
+export async function refuseOverfull(path: string, size: number, bytesMax: number | null = null) {
+  if (size > (bytesMax ?? Infinity)) {
+    throw new ShoalError('too_large', `the image is larger than ${formatSize(bytesMax!)}`, {
+      why: 'that is the limit on the size of all volumes of the project',
+    })
+  }
+  const { bavail, bsize } = await statfs(dirname(path))
+  if (bavail * bsize >= reserveBytes) return
+  throw new ShoalError('no_space', `the file system of ${dirname(path)} is nearly full`, {
+    next: 'name a directory with room for the image in TMPDIR, and run the command again',
+  })
+}
+
 /** The expected digest of a file, and the program that computes it. */
 export interface Checksum {
   program: string
@@ -59,7 +85,9 @@ export function parseChecksum(text: string): Checksum {
 
 /** How an import treats its local files. */
 export interface StagingOptions {
-  showsProgress: boolean
+  progress?: ProgressSink | null
+  /** The largest file that a download or an unpacking may produce. */
+  bytesMax?: number | null
   /** Whether the files may be stored only in memory, or on an encrypted device. */
   isConfidential?: boolean
 }
@@ -141,26 +169,29 @@ export class Staging {
     }
     this.#lock = lock
     await rm(join(this.#dir, 'unpacked'), { recursive: true, force: true })
-    if (this.#options.isConfidential && !(await isProtectedAtRest(this.#dir))) {
-      const message = `the image would be stored unencrypted in ${dirname(this.#dir)}`
-      throw new ShoalError('refused', message, {
-        why: 'the volume is encrypted, but a download or a packed image needs a temporary file',
-        next: 'name a directory on tmpfs or dm-crypt in TMPDIR; if the image is no secret, add --allow-unencrypted-files',
-      })
+    if (this.#options.isConfidential) await refuseUnprotected(dirname(this.#dir))
+  }
+
+  /** Downloads the source. A transfer that breaks is continued for as long as each attempt gets further. */
+  async #download(): Promise<string> {
+    checkUrl(this.#source)
+    await this.#open()
+    // The file keeps its name, which is a hint at its format.
+    const name = `file-${basename(new URL(this.#source).pathname).slice(-200)}`
+    const path = join(this.#dir, 'download', name)
+    for (;;) {
+      const before = await sizeOf(path)
+      try {
+        return await this.#fetch(path)
+      } catch (thrown) {
+        if (toShoalError(thrown).code !== 'io' || (await sizeOf(path)) <= before) throw thrown
+      }
     }
   }
 
-  /** Downloads the source, or the rest of it if the server still has the same version. */
-  async #download(): Promise<string> {
-    if (/[\s\p{Cc}]/u.test(this.#source) || !URL.canParse(this.#source)) {
-      throw new ShoalError('usage', 'the URL of the image is not valid', {
-        next: 'percent-encode spaces and other special characters',
-      })
-    }
-    await this.#open()
-    const dir = join(this.#dir, 'download')
-    // The file keeps its name, which is a hint at its format.
-    const path = join(dir, `file-${basename(new URL(this.#source).pathname).slice(-200)}`)
+  /** Fetches the file `path`, or the rest of it if the server still has the same version. */
+  async #fetch(path: string): Promise<string> {
+    const dir = dirname(path)
     const first = join(dir, 'first-headers')
     const latest = join(dir, 'latest-headers')
     const version = await versionIn(first)
@@ -201,7 +232,7 @@ export class Staging {
   #downloadError({ errors }: Exit): ShoalError {
     return new ShoalError('io', `the download of ${redact(this.#source)} failed`, {
       why: redact(errors),
-      next: 'check the URL, and run the command again; it continues the download if the server allows',
+      next: 'check the URL, and run the command again',
     })
   }
 
@@ -271,18 +302,18 @@ export class Staging {
 
   /** Shows how `path` grows until `program` ends. @throws ShoalError `no_space`. */
   async #watch(label: string, program: Program, path: string, total: () => Promise<number | null>) {
-    const bar = this.#options.showsProgress ? new Progress(label, 'bytes') : null
+    const bar = this.#options.progress?.(label)
     program.output.resume()
     while (true) {
       const timer = new AbortController()
       const exit = await Promise.race([program.exit, sleep(pollMs, timer.signal)])
       timer.abort()
-      const [{ bavail, bsize }, size] = [await statfs(this.#dir), await sizeOf(path)]
+      const size = await sizeOf(path)
       if (exit?.status === 0) bar?.update(size, size)
-      if (exit?.status !== 0 && bavail * bsize < reserveBytes) {
-        program.child.kill()
-        throw new ShoalError('no_space', `the file system of ${this.#dir} is nearly full`, {
-          next: 'name a directory with room for the image in TMPDIR, and run the command again',
+      else {
+        await refuseOverfull(path, size, this.#options.bytesMax).catch(thrown => {
+          program.child.kill()
+          throw thrown
         })
       }
       if (exit) return exit

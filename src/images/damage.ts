@@ -5,7 +5,7 @@
 import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { ShoalError } from '../../common/errors.ts'
+import { ShoalError } from '../common/errors.ts'
 import type { DataFile, Layer } from './layers.ts'
 import { createOverlay, nodeName, run, runOrThrow, start, withScratchDir } from './programs.ts'
 

@@ -1,14 +1,12 @@
 // Moves the data of an image into the temporary export of a volume, and compares the two. qemu-img does
-// the reading and writing (docs/internals/imports.md), except for a list of changed ranges.
+// the reading and writing (docs/internals/imports.md).
 
-import { open } from 'node:fs/promises'
 import { join } from 'node:path'
-import { ShoalError } from '../../common/errors.ts'
-import { Progress } from '../../common/text/progress.ts'
-import { type ByteRange, copyImageRanges } from '../transfer.ts'
+import { ShoalError } from '../common/errors.ts'
 import type { Image } from './image.ts'
 import { redact } from './layers.ts'
-import { createOverlay, nodeName, runOrThrow, start, withScratchDir } from './programs.ts'
+import { createOverlay, nodeName, start, withScratchDir } from './programs.ts'
+import type { ProgressSink } from './progress.ts'
 
 /**
  * The arguments with which `qemu-img` copies into an existing raw disk, with several writes in
@@ -32,12 +30,12 @@ export interface CopyTarget {
 export class ImageCopy {
   readonly #image: Image
   readonly #target: CopyTarget
-  readonly #showsProgress: boolean
+  readonly #progress: ProgressSink | null
 
-  constructor(image: Image, target: CopyTarget, showsProgress: boolean) {
+  constructor(image: Image, target: CopyTarget, progress: ProgressSink | null) {
     this.#image = image
     this.#target = target
-    this.#showsProgress = showsProgress
+    this.#progress = progress
   }
 
   /** Copies the image into an empty volume. Zeros take no space. */
@@ -98,16 +96,6 @@ export class ImageCopy {
     })
   }
 
-  /** Copies only these ranges of the image, which must have a `rawPath`. */
-  async copyRanges(ranges: ByteRange[]): Promise<void> {
-    const path = this.#image.rawPath!
-    // The addon reads through the page cache, which for a device can be outdated. This empties that cache.
-    await runOrThrow('dd', `if=${path}`, 'iflag=nocache', 'count=0', 'status=none')
-    const file = await open(path)
-    const label = this.#showsProgress ? 'update' : null
-    await copyImageRanges(file.fd, ranges, this.#target, label).finally(() => file.close())
-  }
-
   /** Reads the volume back. @throws ShoalError `conflict` if it differs from the image. */
   async verify({ hasChangeList = false } = {}): Promise<void> {
     const offset = await this.#firstDifference('comparison')
@@ -151,7 +139,7 @@ export class ImageCopy {
   ): Promise<number | null> {
     const { size, title, name } = this.#image
     const total = size - skipped
-    const bar = this.#showsProgress && label !== null ? new Progress(label, 'bytes') : null
+    const bar = label === null ? undefined : this.#progress?.(label)
     const program = start(['qemu-img', command!, '-p', ...args])
     let tail = ''
     for await (const chunk of program.output) {

@@ -2,7 +2,7 @@
 // has refused a file, so that an intact file is not reported as damaged. It never decides what is accepted.
 
 import { type FileHandle, open, stat } from 'node:fs/promises'
-import { ShoalError } from '../../common/errors.ts'
+import { ShoalError } from '../common/errors.ts'
 
 /** What a file is, and how to get an image from it. */
 interface ForeignFormat {

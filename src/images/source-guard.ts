@@ -3,9 +3,9 @@
 
 import { constants } from 'node:fs'
 import { type FileHandle, open, readdir, readFile, realpath, stat } from 'node:fs/promises'
-import { ShoalError } from '../../common/errors.ts'
-import { findHolders } from '../../filesystems/holders.ts'
-import { processesWriting } from '../../filesystems/mount-users.ts'
+import { ShoalError } from '../common/errors.ts'
+import { findHolders } from '../filesystems/holders.ts'
+import { processesWriting } from '../filesystems/mount-users.ts'
 
 /** The files of a source that was not in use. Its devices cannot be mounted until `release`. */
 export class SourceGuard {

@@ -3,7 +3,7 @@
 
 import { open, readFile, stat } from 'node:fs/promises'
 import { extname, resolve } from 'node:path'
-import { ShoalError } from '../../common/errors.ts'
+import { ShoalError } from '../common/errors.ts'
 import { nodeName, run } from './programs.ts'
 
 /** The formats that can be imported, by QEMU's names. `vpc` is VHD. */

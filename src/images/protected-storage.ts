@@ -1,9 +1,10 @@
 // Determines whether the files in a directory are safe from someone who takes the drives of this machine.
-// `Staging` asks before it stores the data of an encrypted volume there.
+// An import asks before it stores the data of an encrypted volume there.
 
 import { readFile, statfs } from 'node:fs/promises'
 import { basename } from 'node:path'
-import { layersOf } from '../../common/os/device-stack.ts'
+import { ShoalError } from '../common/errors.ts'
+import { layersOf } from '../common/os/device-stack.ts'
 
 /** TMPFS_MAGIC and RAMFS_MAGIC of statfs(2). */
 const memoryTypes = [0x01021994, 0x858458f6]
@@ -17,4 +18,13 @@ export async function isProtectedAtRest(dir: string): Promise<boolean> {
     if (/^CRYPT-(LUKS|PLAIN)/.test(uuid)) return true
   }
   return false
+}
+
+/** @throws ShoalError `refused` unless the data of an encrypted volume may be stored in `dir`. */
+export async function refuseUnprotected(dir: string): Promise<void> {
+  if (await isProtectedAtRest(dir)) return
+  throw new ShoalError('refused', `the image would be stored unencrypted in ${dir}`, {
+    why: 'the volume is encrypted, but a download, an upload or a packed image needs a temporary file',
+    next: 'name a directory on tmpfs or dm-crypt in TMPDIR; if the image is no secret, add --allow-unencrypted-files',
+  })
 }

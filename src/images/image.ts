@@ -3,9 +3,9 @@
 
 import { open, realpath, stat } from 'node:fs/promises'
 import { resolve } from 'node:path'
-import { ShoalError } from '../../common/errors.ts'
-import type { PartitionTable } from '../../filesystems/partition-table.ts'
-import { containerOf } from '../transfer.ts'
+import { ShoalError } from '../common/errors.ts'
+import type { PartitionTable } from '../filesystems/partition-table.ts'
+import { native, unwrap } from '../native.ts'
 import { refuseDamaged } from './damage.ts'
 import { foreignFormatError } from './foreign-formats.ts'
 import {
@@ -129,8 +129,9 @@ export async function containerOfFile(path: string): Promise<string | undefined>
   if (!(await stat(path).catch(() => null))?.isFile()) return undefined
   // pzstd begins with a skippable frame (RFC 8878, section 3.1.2).
   if (/^5.2a4d18/.test((await readAt(path, 0, 4)).toString('hex'))) return 'zstd'
-  const file = await open(path)
-  return containerOf(file.fd).finally(() => file.close())
+  await using file = await open(path)
+  const transfer = new (native().Transfer)()
+  return unwrap(await transfer.openImage(file.fd).finally(() => transfer.close())).container
 }
 
 /** Refuses a compressed file, an archive or a stream, which qemu-img would take for a raw image. */

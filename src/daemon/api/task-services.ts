@@ -1,0 +1,92 @@
+// Constructs the services that start and show tasks, and lists the kinds of tasks that `TaskRunner` can run.
+
+import type { Services } from '../../api/services.ts'
+import { systemRandom } from '../../common/random.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import { DiskReplacements } from '../../services/cluster/replacement/disk-replacements.ts'
+import { diskReplacementTask } from '../../services/cluster/replacement/disk-task.ts'
+import { joinTasks } from '../../services/cluster/tasks/join-tasks.ts'
+import { layerTasks } from '../../services/cluster/tasks/layer-tasks.ts'
+import type { Movement } from '../../services/cluster/tasks/movement.ts'
+import { RecordedTasks } from '../../services/cluster/tasks/recorded-tasks.ts'
+import { scrubTasks } from '../../services/cluster/tasks/scrub-tasks.ts'
+import { TaskControl } from '../../services/cluster/tasks/task-control.ts'
+import { type TaskView, taskView } from '../../services/cluster/tasks/task-view.ts'
+import type { ProtectionTasks } from '../../services/protection/tasks.ts'
+import type { TaskKind } from '../../services/tasks/task-kind.ts'
+import { TaskRunner } from '../../services/tasks/task-runner.ts'
+import { importTask } from '../../services/volume/imports/import-task.ts'
+import { Imports } from '../../services/volume/imports/imports.ts'
+import { Workspaces } from '../../services/volume/imports/workspaces.ts'
+import { readDiskReports, readObservations } from '../own-report.ts'
+import type { PeerState } from '../peer-state.ts'
+import type { ServicesInit } from './services.ts'
+
+/** The services that the steps of tasks call. */
+type Parts = Pick<
+  Services,
+  'disks' | 'placement' | 'volumes' | 'transfers' | 'sites' | 'replacements' | 'movement'
+>
+
+/** Creates the services of tasks. It performs no I/O. */
+export function taskServices(init: ServicesInit, parts: Parts) {
+  const { disks, placement, volumes, transfers, sites } = parts
+  const { cluster, clock, loops, paths, peer } = init
+  const selfId = () => peer.peerId
+  const seen = () => readObservations(init)
+  const forDisks = { cluster, seen, selfId, disks, examined: new Set<string>() }
+  const forImports = {
+    cluster,
+    clock,
+    random: systemRandom,
+    sessions: transfers.sessions,
+    volumes,
+    workspaces: new Workspaces(paths.importDir),
+    socketPath: paths.nbdSocket,
+  }
+  const kinds = [diskReplacementTask(forDisks), importTask(forImports)] as unknown as TaskKind[]
+  const recorded = new RecordedTasks(cluster, kinds)
+  const controlled = { ...parts, protection: sites.tasks, recorded }
+  const list = () => allTasks(cluster, peer, controlled)
+  const runningScrubs = async () => (await readDiskReports(cluster, peer)).scrubs()
+  return {
+    tasks: list,
+    taskControl: new TaskControl(cluster, { ...controlled, list, runningScrubs }),
+    diskReplacements: new DiskReplacements(forDisks, placement),
+    imports: new Imports(forImports, selfId),
+    recordedTasks: recorded,
+    taskRunner: new TaskRunner({ cluster, clock, loops, selfId, kinds }),
+  }
+}
+
+/** Returns all tasks, or only the local ones if the cluster state is unavailable. */
+async function allTasks(
+  cluster: ClusterPort,
+  peer: PeerState,
+  {
+    movement,
+    protection,
+    recorded,
+  }: { movement: Movement; protection: ProtectionTasks; recorded: RecordedTasks },
+): Promise<TaskView[]> {
+  const own = peer.tasks.list().map(taskView)
+  if (peer.peerId === null) return own
+  const [moving, data, scrubs, layers, copies] = await Promise.all([
+    movement.tasks().catch(() => []),
+    cluster.data.request('status.get', { elsewhere: true }).catch(() => ({ joins: [] })),
+    allScrubTasks(cluster, peer).catch(() => []),
+    cluster.state().then(
+      state => [...layerTasks(state), ...recorded.listIn(state)],
+      () => [],
+    ),
+    protection.list().catch(() => []),
+  ])
+  const needsEstimate = data.joins.some(join => join.lists_more)
+  const memberBytes = needsEstimate ? await movement.memberBytes().catch(() => 0) : 0
+  return [...moving, ...joinTasks(data, memberBytes), ...own, ...scrubs, ...layers, ...copies]
+}
+
+async function allScrubTasks(cluster: ClusterPort, peer: PeerState): Promise<TaskView[]> {
+  const [state, reports] = await Promise.all([cluster.state(), readDiskReports(cluster, peer)])
+  return scrubTasks(state, reports.scrubs())
+}

@@ -1,0 +1,150 @@
+// Shows and cancels the tasks that have a record, and their outcomes. The other tasks are derived from the
+// state of what they work on. `TaskControl` combines both.
+
+import { ShoalError } from '../../../common/errors.ts'
+import type { Caller } from '../../../common/roles.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import type { ClusterState } from '../../../data/state.ts'
+import {
+  isVisibleWith,
+  type TaskOutcome,
+  type TaskRecord,
+  taskName,
+  taskOutcomes,
+  taskRecords,
+} from '../../../state/documents/tasks.ts'
+import type { TaskKind } from '../../tasks/task-kind.ts'
+import { type Task, waitOf } from '../../tasks/task-steps.ts'
+import type { TaskView } from './task-view.ts'
+
+/** How long a cancellation waits for the undo. */
+const undoMs = 10_000
+const unmeasured = { rate: null, eta_seconds: null, members_left: null }
+
+/** The service for recorded tasks. A caller with a prefix gets only those that such a caller has started. */
+export class RecordedTasks {
+  readonly #cluster: ClusterPort
+  readonly #kinds: readonly TaskKind[]
+
+  constructor(cluster: ClusterPort, kinds: readonly TaskKind[]) {
+    this.#cluster = cluster
+    this.#kinds = kinds
+  }
+
+  /** Returns the unfinished tasks, except those whose work is listed by itself. */
+  listIn(state: ClusterState, prefix: Caller['prefix'] = null): TaskView[] {
+    return this.#unfinished(state, prefix)
+      .filter(({ kind }) => !kind.onlyFollows)
+      .map(task => viewOf(state, task))
+  }
+
+  /** Returns all recorded tasks and all outcomes, oldest first. */
+  async history(prefix: Caller['prefix']): Promise<TaskView[]> {
+    const state = await this.#cluster.state()
+    const outcomes = [...taskOutcomes.all(state).values()]
+    const all = [
+      ...outcomes.filter(one => isVisibleWith(state, prefix, one)).map(outcomeView),
+      ...this.#unfinished(state, prefix).map(task => viewOf(state, task)),
+    ]
+    return all.sort((a, b) => a.started_at!.localeCompare(b.started_at!))
+  }
+
+  kindNames(): string[] {
+    return this.#kinds.map(one => one.name)
+  }
+
+  /** Returns a task or its outcome by its ID. A name without the rest of the ID finds an unfinished task. */
+  async find(id: string, prefix: Caller['prefix']): Promise<TaskView | undefined> {
+    const state = await this.#cluster.state()
+    const outcome = taskOutcomes.get(state, id)
+    if (outcome && isVisibleWith(state, prefix, outcome)) return outcomeView(outcome)
+    const task = this.#find(state, id, prefix)
+    return task && viewOf(state, task)
+  }
+
+  /**
+   * Makes an unfinished task undo its steps, and waits briefly for that. A dry run only checks.
+   * The message of the result says what remains afterwards.
+   * @throws ShoalError `refused` if it is too late.
+   */
+  async cancel(task: TaskView, isDryRun: boolean): Promise<TaskView> {
+    const message = await this.#order(task.id, isDryRun)
+    if (isDryRun) return { ...task, message }
+    const read = async () => taskOutcomes.get(await this.#cluster.state(), task.id)
+    const outcome = await this.#cluster.until(undoMs, read)
+    return { ...(outcome ? outcomeView(outcome) : { ...task, state: 'undoing' }), message }
+  }
+
+  #order(id: string, isDryRun: boolean): Promise<string> {
+    return this.#cluster.change(state => {
+      const record = taskRecords.get(state, id)
+      const kind = this.#kinds.find(one => one.name === record?.kind)
+      if (!record || !kind) {
+        throw new ShoalError('refused', `${id} has already ended`, {
+          next: `see its outcome: shoal task show ${id}`,
+        })
+      }
+      if (record.ending) return { writes: [], reply: () => 'it is being undone already' }
+      const effect = kind.cancellation(state, record.data as never)
+      const { progress: _, error: __, ...kept } = record
+      const cancelled: TaskRecord = { ...kept, ending: { state: 'cancelled' } }
+      return {
+        writes: isDryRun ? [] : taskRecords.write(state, id, cancelled),
+        reply: () => effect,
+      }
+    })
+  }
+
+  #find(state: ClusterState, id: string, prefix: Caller['prefix']): Task | undefined {
+    const isMeant = ({ record, kind }: Task) =>
+      record.id === id || (!kind.onlyFollows && taskName(record.id) === id)
+    return this.#unfinished(state, prefix).find(isMeant)
+  }
+
+  #unfinished(state: ClusterState, prefix: Caller['prefix']): Task[] {
+    return [...taskRecords.all(state).values()].flatMap(record => {
+      const kind = this.#kinds.find(one => one.name === record.kind)
+      return kind && isVisibleWith(state, prefix, record) ? { record, kind } : []
+    })
+  }
+}
+
+function viewOf(state: ClusterState, task: Task): TaskView {
+  const { id, kind, title, ending, progress, error, step, started_ms } = task.record
+  const wait = waitOf(state, task)
+  const shown = ending ? undefined : (wait ?? progress)
+  const activity = ending ? 'undoing it' : (shown?.message ?? task.kind.steps[step]!.title)
+  const remark = (error ?? ending?.error)?.message
+  return {
+    id,
+    kind,
+    state: ending ? 'undoing' : (wait?.state ?? (error ? 'retrying' : 'running')),
+    done: shown?.done ?? 0,
+    total: shown?.total ?? 0,
+    unit: shown?.unit ?? 'items',
+    message: `${title}: ${activity}${remark ? `; ${remark}` : ''}`,
+    ...unmeasured,
+    started_at: new Date(started_ms).toISOString(),
+    ...(wait?.error && { error: wait.error }),
+  }
+}
+
+/** Presents the outcome of a task. */
+export function outcomeView(outcome: TaskOutcome): TaskView {
+  const { id, kind, title, state, error, result } = outcome
+  const endings = { done: 'has succeeded', cancelled: 'was cancelled', failed: 'has failed' }
+  return {
+    id,
+    kind,
+    state,
+    done: state === 'done' ? 100 : 0,
+    total: 100,
+    unit: 'percent',
+    message: `${title} ${endings[state]}${error ? `: ${error.message}` : ''}`,
+    ...unmeasured,
+    started_at: new Date(outcome.started_ms).toISOString(),
+    ended_at: new Date(outcome.ended_ms).toISOString(),
+    ...(error && { error }),
+    ...(result && { result }),
+  }
+}

@@ -1,0 +1,69 @@
+// Defines a kind of task: a list of steps, with the undo beside each step (docs/internals/tasks.md).
+// `TaskRunner` runs the steps, and src/daemon/api/task-services.ts lists the kinds.
+
+import type { ClusterState } from '../../data/state.ts'
+import type { Write } from '../../data/transaction.ts'
+import type { TaskError, TaskProgress } from '../../state/documents/tasks.ts'
+
+/** An operation of several steps. `Data` is the JSON that the record of each such task carries. */
+export interface TaskKind<Data = never> {
+  /** The `kind` of its records. It is permanent, and so is the position of each step. */
+  name: string
+  steps: Step<Data>[]
+  /** Set if the task only follows work that `shoal task list` shows by itself, such as a restore. */
+  onlyFollows?: true
+  /**
+   * Returns what a cancellation would leave, in words that can follow a colon.
+   * @throws ShoalError `refused` if it is too late for one.
+   */
+  cancellation: (state: ClusterState, data: Data) => string
+  /** Returns what a finished task has produced. */
+  result?: (data: Data) => Record<string, unknown>
+  /** Deletes this peer's files of all tasks of this kind, except those with the IDs `running`. */
+  tidy?: (running: readonly string[]) => Promise<void>
+}
+
+/**
+ * One step of a task. `run` and `undo` may be interrupted at any point, and are then repeated, perhaps on
+ * another peer. An outage repeats `run`, and any other error undoes the task.
+ */
+export interface Step<Data> {
+  /** Says what the step does, such as "copying the image". */
+  title: string
+  /** Returns the ID of the only peer that can run the step. */
+  peer?: (data: Data) => number
+  /** Returns what the step still waits for, or undefined if it may run. */
+  waitsFor?: (state: ClusterState, data: Data) => Wait | undefined
+  run?: (task: RunningTask<Data>) => Promise<unknown>
+  /** Takes back whatever part of `run` has happened. It is repeated until it succeeds. */
+  undo?: (task: RunningTask<Data>) => Promise<unknown>
+}
+
+/** What a step waits for. It is `blocked` if the operator must act. */
+export interface Wait extends Partial<TaskProgress> {
+  message: string
+  state?: string
+  /** Why the last attempt of the awaited work has failed. */
+  error?: TaskError
+}
+
+/**
+ * One attempt of a step. Every commit that it makes, also through a service, fails if the task has been
+ * cancelled meanwhile, or if another peer has taken it over.
+ */
+export interface RunningTask<Data> {
+  id: string
+  /** The data as it was at the start of the attempt. */
+  data: Data
+  /** Aborts when the attempt has become obsolete. */
+  signal: AbortSignal
+  /** Reports progress. It is cheap, and reaches the record every few seconds. */
+  report: (progress: TaskProgress) => void
+  /** Returns the write that changes fields of the data. */
+  note: (state: ClusterState, changes: Partial<Data>) => Write
+  /**
+   * Returns the writes that complete the step. Add them to a commit that must not be repeated or
+   * undone. Otherwise the step is complete when `run` returns.
+   */
+  complete: (state: ClusterState, changes?: Partial<Data>) => Write[]
+}

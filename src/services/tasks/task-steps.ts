@@ -1,0 +1,71 @@
+// Decides how a task proceeds, as pure functions of the cluster state: where it runs, what it waits for,
+// and what follows a step. `TaskRunner` carries that out.
+
+import { mutant } from '../../common/mutants.ts'
+import { writesPerCommandMax } from '../../data/documents.ts'
+import { type ClusterState, peerName } from '../../data/state.ts'
+import type { Write } from '../../data/transaction.ts'
+import { endTask, type TaskRecord, taskOutcomes, taskRecords } from '../../state/documents/tasks.ts'
+import { runnerOf } from '../../state/sites.ts'
+import type { TaskKind, Wait } from './task-kind.ts'
+
+/** How long an outcome is kept. */
+export const outcomeLifetimeMs = 7 * 86_400_000
+/** The most outcomes that are kept. The oldest go first. */
+export const outcomesMax = 1_000
+
+/** An unfinished task with its kind. */
+export interface Task {
+  record: TaskRecord
+  kind: TaskKind
+}
+
+/** Returns the ID of the peer that should run a task, or null if none can. */
+export function peerOfTask(state: ClusterState, task: Task): number | null {
+  const wanted = pinnedPeer(task) ?? task.record.peer
+  if (mutant('TaskStaysOnDeadPeer')) return wanted
+  return isUp(state, wanted) ? wanted : runnerOf(state, task.record.id)
+}
+
+/** Returns what keeps the present step of a task from running. Nothing delays an undo. */
+export function waitOf(state: ClusterState, task: Task): Wait | undefined {
+  const { record, kind } = task
+  if (record.ending) return undefined
+  const pinned = pinnedPeer(task)
+  // If that peer has been removed, the step runs elsewhere, and fails.
+  if (pinned !== undefined && state.peers.some(one => one.id === pinned) && !isUp(state, pinned))
+    return { state: 'blocked', message: `waiting for ${peerName(state, pinned)}, which is down` }
+  return kind.steps[record.step]!.waitsFor?.(state, record.data as never)
+}
+
+/** Returns the writes that follow a step or its undo: the next step, or the end of the task. */
+export function afterStep(state: ClusterState, { record, kind }: Task): Write[] {
+  const { progress: _, error: __, ...kept } = record
+  const step = record.step + (record.ending ? -1 : 1)
+  if (kind.steps[step]) return [taskRecords.write(state, record.id, { ...kept, step })]
+  if (record.ending) return endTask(state, record, record.ending)
+  const result = kind.result?.(record.data as never)
+  return endTask(state, record, { state: 'done', ...(result && { result }) })
+}
+
+/** Returns whether the record `now` still asks for the attempt that began with the record `then`. */
+export function isSameAttempt(now: TaskRecord | undefined, then: TaskRecord): boolean {
+  return now?.peer === then.peer && now.step === then.step && !now.ending === !then.ending
+}
+
+/** Returns the IDs of outcomes that are no longer kept, as many as one command can delete. */
+export function expiredOutcomes(state: ClusterState): string[] {
+  const newestFirst = [...taskOutcomes.all(state).values()].sort((a, b) => b.ended_ms - a.ended_ms)
+  return newestFirst
+    .filter((one, at) => at >= outcomesMax || state.time_ms - one.ended_ms > outcomeLifetimeMs)
+    .slice(-writesPerCommandMax)
+    .map(one => one.id)
+}
+
+function pinnedPeer({ record, kind }: Task): number | undefined {
+  return record.ending ? undefined : kind.steps[record.step]!.peer?.(record.data as never)
+}
+
+function isUp({ peers }: ClusterState, id: number): boolean {
+  return peers.some(one => one.id === id && one.state !== 'down' && one.state !== 'out')
+}

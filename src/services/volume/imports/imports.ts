@@ -1,0 +1,176 @@
+// Checks the requests to import an image from a URL or from an upload, and starts their tasks. The API
+// routes call this service.
+
+import { basename, join } from 'node:path'
+import { ShoalError } from '../../../common/errors.ts'
+import { checkName, checkNewVolumeName } from '../../../common/names.ts'
+import type { Caller } from '../../../common/roles.ts'
+import type { ImportSettings } from '../../../common/unfinished-imports.ts'
+import { requireUpgrade } from '../../../data/level.ts'
+import type { ClusterState } from '../../../data/state.ts'
+import { redact } from '../../../images/layers.ts'
+import { checkUrl, parseChecksum } from '../../../images/staging.ts'
+import { projectLookup } from '../../../state/documents/projects.ts'
+import { newTaskId, startTask, tasksOfKind } from '../../../state/documents/tasks.ts'
+import { newKey } from '../../../state/keys.ts'
+import { checkProjects } from '../../cluster/projects/limits.ts'
+import { choosePolicy, refuseTaken } from '../volumes.ts'
+import type { Import, ImportContext } from './import-task.ts'
+import { storeUpload } from './workspaces.ts'
+
+/** The most unfinished imports of one project. Each needs room in a peer's temporary directory. */
+const importsPerProjectMax = 4
+/** The most characters of certificates that a record takes. */
+const recordedCaLengthMax = 16_384
+
+/** What both kinds of request state. */
+export interface NewImport extends ImportSettings {
+  snapshot?: string | undefined
+  format?: string | undefined
+  checksum?: string | undefined
+  force: boolean
+  verify: boolean
+  allow_unencrypted_files: boolean
+}
+
+/** What a request states about a download. */
+export interface Download {
+  url: string
+  proxy?: string | undefined
+  ca?: string | undefined
+  temp_dir?: string | undefined
+}
+
+/** The reply to a request. `changed` is false if the same import was running already. */
+export interface StartedImport {
+  task: string
+  changed: boolean
+}
+
+/** The import service. */
+export class Imports {
+  readonly #context: ImportContext
+  readonly #selfId: () => number | null
+  /** The prefixes of the callers whose uploads are arriving. */
+  readonly #uploads: Caller['prefix'][] = []
+
+  constructor(context: ImportContext, selfId: () => number | null) {
+    this.#context = context
+    this.#selfId = selfId
+  }
+
+  /**
+   * Starts to import the image at a URL, unless that is being done.
+   * @throws ShoalError `usage`; `exists`; `busy` if another image is being imported under the name.
+   */
+  async download(request: NewImport & Download, caller: Caller): Promise<StartedImport> {
+    const { url, proxy, ca, temp_dir, ...wanted } = request
+    checkUrl(url)
+    const source = redact(url)
+    const hasLargeCa = (ca?.length ?? 0) > recordedCaLengthMax
+    const has_secrets = source !== url || redact(proxy ?? '') !== (proxy ?? '') || hasLargeCa
+    const access = has_secrets ? { temp_dir } : { temp_dir, proxy, ca }
+    const data = { ...dataOf(wanted), ...access, source, has_secrets, is_upload: false }
+    const id = newTaskId(`import-${wanted.volume}`)
+    const { workspaces } = this.#context
+    return workspaces.prepare(id, async () => {
+      if (has_secrets) await workspaces.saveSecrets(id, { url, proxy, ca })
+      const started = await this.#start(id, data, caller)
+      if (!started.changed) await workspaces.remove(id)
+      return started
+    })
+  }
+
+  /**
+   * Stores an uploaded image on this peer, and starts to import it. The request is checked before any of the
+   * image is read. `file_name` is a hint at its format.
+   * @throws ShoalError as `download` and `storeUpload` do.
+   */
+  async upload(
+    { file_name = 'image', ...wanted }: NewImport & { file_name?: string | undefined },
+    image: AsyncIterable<Buffer>,
+    caller: Caller,
+  ): Promise<StartedImport> {
+    const { cluster, workspaces } = this.#context
+    const state = await cluster.state()
+    const project = caller.prefix === null ? undefined : projectLookup(state)(caller.prefix)
+    const source = `upload-${basename(file_name)
+      .replace(/[^\w.-]/g, '_')
+      .slice(-100)}`
+    const bytes_max = project?.size_max ?? null
+    const data = { ...dataOf(wanted), source, bytes_max, has_secrets: false, is_upload: true }
+    await this.#check(state, data, caller)
+    this.#refuseTooMany(state, caller, this.#uploads)
+    const id = newTaskId(`import-${wanted.volume}`)
+    this.#uploads.push(caller.prefix)
+    const receive = async () => {
+      const { files, user } = await workspaces.open(id, data)
+      await storeUpload(image, { path: join(files, source), user, bytesMax: bytes_max })
+      return this.#start(id, data, caller)
+    }
+    return workspaces
+      .prepare(id, receive)
+      .finally(() => this.#uploads.splice(this.#uploads.indexOf(caller.prefix), 1))
+  }
+
+  #start(id: string, data: Import, caller: Caller): Promise<StartedImport> {
+    return this.#context.cluster.change(async state => {
+      const same = await this.#check(state, data, caller)
+      if (same) return { writes: [], reply: () => ({ task: same, changed: false }) }
+      this.#refuseTooMany(state, caller, [])
+      const title = `the import of ${data.volume}`
+      const task = { id, kind: 'import', title, data, peer: this.#selfId()!, prefix: caller.prefix }
+      return { writes: startTask(state, task), reply: () => ({ task: id, changed: true }) }
+    })
+  }
+
+  /** Refuses what would make the task fail later. Returns the ID of a task that does the same. */
+  async #check(state: ClusterState, data: Import, caller: Caller): Promise<string | undefined> {
+    const { volume: name, block_size } = data
+    requireUpgrade(state, 'an import by the daemon')
+    refuseTaken(state, name)
+    const running = tasksOfKind<Import>(state, 'import').find(one => one.data.volume === name)
+    if (running) {
+      if (!running.ending && isSame(running.data, data)) return running.id
+      throw new ShoalError('busy', `another import of ${name} is running`, {
+        next: `wait for it, or cancel it${caller.prefix === null ? `: shoal task cancel ${running.id}` : ''}`,
+      })
+    }
+    const policy = choosePolicy(state, data.policy).id
+    await newKey(this.#context.cluster, data.encrypt)
+    // The size is known only later, so this checks the other limits of a project.
+    checkProjects(state, {
+      type: 'create_volume',
+      labels: {},
+      name,
+      size_bytes: block_size,
+      block_size,
+      policy,
+    })
+    return undefined
+  }
+
+  #refuseTooMany(state: ClusterState, { prefix }: Caller, uploads: Caller['prefix'][]): void {
+    const project = prefix === null ? undefined : projectLookup(state)(prefix)
+    if (!project) return
+    const all = [...uploads, ...tasksOfKind(state, 'import').map(one => one.owner?.prefix)]
+    if (all.filter(one => one?.startsWith(project.prefix)).length < importsPerProjectMax) return
+    const message = `project ${project.name} already runs ${importsPerProjectMax} imports`
+    throw new ShoalError('busy', message, { next: 'retry when one of them has ended' })
+  }
+}
+
+function dataOf({ allow_unencrypted_files, ...wanted }: NewImport) {
+  checkNewVolumeName(wanted.volume)
+  if (wanted.snapshot !== undefined) checkName('snapshot', wanted.snapshot)
+  if (wanted.checksum !== undefined) parseChecksum(wanted.checksum)
+  const is_confidential = wanted.encrypt === true && !allow_unencrypted_files
+  return { ...wanted, is_confidential, bytes_max: null }
+}
+
+/** Two uploads, and two URLs with a secret in their query, may differ in what no record shows. */
+function isSame(running: Import, wanted: Import): boolean {
+  const fields = ['source', 'policy', 'block_size', 'encrypt', 'snapshot', 'checksum'] as const
+  const isComparable = (one: Import) => !one.is_upload && !one.has_secrets
+  return [running, wanted].every(isComparable) && fields.every(key => running[key] === wanted[key])
+}

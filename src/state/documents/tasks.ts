@@ -1,0 +1,153 @@
+// The records of the tasks that a request has started, and of their outcomes (docs/internals/tasks.md).
+// A request writes the record, `TaskRunner` advances it, and the commit that ends the task replaces it
+// by its outcome.
+
+import type { Problem, ShoalError } from '../../common/errors.ts'
+import { systemRandom } from '../../common/random.ts'
+import type { DocumentWrite } from '../../data/command.ts'
+import { Collection } from '../../data/documents.ts'
+import type { ClusterState } from '../../data/state.ts'
+import type { Write } from '../../data/transaction.ts'
+import { projectLookup } from './projects.ts'
+
+/** The longest text in an error of a task, in characters. */
+const textLengthMax = 1_000
+/** The longest message of an event, in characters. */
+const eventLengthMax = 340
+
+/** What a task and its outcome have in common. */
+export interface TaskHeader {
+  /** `NAME~HEX`. The name, such as `import-db`, says what the task is about. */
+  id: string
+  kind: string
+  /** Says what the task does, such as "the import of db". */
+  title: string
+  /**
+   * Set if a token with a prefix has started it. The ID of the project tells that from a later one with the
+   * same prefix.
+   */
+  owner?: { prefix: string; project: number | null }
+  started_ms: number
+}
+
+/** A task that has not ended. */
+export interface TaskRecord<Data = unknown> extends TaskHeader {
+  /** The request, and what the steps have noted. Every role can read it, so it has no secrets. */
+  data: Data
+  /** The position of the step that runs, or that is being undone. */
+  step: number
+  /** The ID of the peer that runs it. */
+  peer: number
+  /** Set once the task is being undone: how it will end. */
+  ending?: Ending
+  progress?: TaskProgress
+  /** Why the last attempt of the step has failed. The step is tried again. */
+  error?: TaskError
+}
+
+/** An error in the form that a record stores. */
+export type TaskError = Omit<Problem, 'status' | 'data'>
+
+/** How far a step has come. `total` is 0 if it is unknown. */
+export interface TaskProgress {
+  message: string
+  done: number
+  total: number
+  unit: 'bytes' | 'items'
+}
+
+/** How a task ends. */
+export interface Ending {
+  state: 'done' | 'failed' | 'cancelled'
+  error?: TaskError
+  /** What the task has produced. The fields depend on its kind. */
+  result?: Record<string, unknown>
+}
+
+/** A task that has ended. */
+export interface TaskOutcome extends TaskHeader, Ending {
+  ended_ms: number
+}
+
+/** The unfinished tasks, by ID. */
+export const taskRecords = new Collection<TaskRecord>('task')
+/** The outcomes, by the ID of their task. */
+export const taskOutcomes = new Collection<TaskOutcome>('task-outcome')
+
+/** What a request states about the task that it starts. */
+export interface NewTask<Data> extends Pick<TaskRecord<Data>, 'kind' | 'title' | 'data' | 'peer'> {
+  /** The ID, from `newTaskId`. */
+  id: string
+  /** The prefix to which the caller is limited. */
+  prefix?: string | null | undefined
+}
+
+/** Returns a new ID for a task with a `name` such as `import-db`. */
+export function newTaskId(name: string): string {
+  return `${name}~${systemRandom.hex(6)}`
+}
+
+/** Returns the name in the ID of a task. */
+export function taskName(id: string): string {
+  return id.replace(/~[0-9a-f]{12}$/, '')
+}
+
+/** Returns the write that starts a task. Commit it together with the checks of the request. */
+export function startTask<Data>(state: ClusterState, wanted: NewTask<Data>): DocumentWrite {
+  const { prefix, ...task } = wanted
+  const owner = typeof prefix === 'string' && {
+    owner: { prefix, project: projectId(state, prefix) },
+  }
+  return taskRecords.write(state, task.id, {
+    ...task,
+    ...owner,
+    started_ms: state.time_ms,
+    step: 0,
+  })
+}
+
+/** Returns whether a caller that is limited to `prefix` may see and cancel a task. */
+export function isVisibleWith(state: ClusterState, prefix: string | null, { owner }: TaskHeader) {
+  if (prefix === null) return true
+  return owner?.prefix.startsWith(prefix) === true && owner.project === projectId(state, prefix)
+}
+
+function projectId(state: ClusterState, prefix: string): number | null {
+  return projectLookup(state)(prefix)?.id ?? null
+}
+
+/** Returns the unfinished tasks of one kind. */
+export function tasksOfKind<Data>(state: ClusterState, kind: string): TaskRecord<Data>[] {
+  return [...taskRecords.all(state).values()].filter(one => one.kind === kind) as TaskRecord<Data>[]
+}
+
+/** Returns the writes that replace a task by its outcome. A failure also becomes an event. */
+export function endTask(state: ClusterState, task: TaskRecord, ending: Ending): Write[] {
+  const { id, kind, title, owner, started_ms } = task
+  const header = { id, kind, title, ...(owner && { owner }), started_ms }
+  const writes: Write[] = [
+    taskRecords.write(state, id, undefined),
+    taskOutcomes.write(state, id, { ...header, ...ending, ended_ms: state.time_ms }),
+  ]
+  if (ending.state !== 'failed') return writes
+  const message = shorten(`${title} has failed: ${ending.error?.message}`, eventLengthMax)
+  const subject = `task ${id}`
+  return [
+    ...writes,
+    { type: 'record_event', severity: 'warn', code: 'task_failed', subject, message },
+  ]
+}
+
+/** Returns an error in a form that fits into a record. */
+export function toTaskError({ code, message, why, next }: ShoalError): TaskError {
+  return {
+    code,
+    message: shorten(message, textLengthMax),
+    why: why && shorten(why, textLengthMax),
+    hint: next && shorten(next, textLengthMax),
+  }
+}
+
+function shorten(text: string, lengthMax: number): string {
+  return text.slice(0, lengthMax).toWellFormed()
+}

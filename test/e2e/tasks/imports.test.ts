@@ -1,0 +1,108 @@
+// Imports images by a task on one real peer, as a panel and as a customer would.
+import { execFileSync } from 'node:child_process'
+import { once } from 'node:events'
+import { createReadStream, writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { ApiClient } from '../../../src/api/client.ts'
+import { before } from '../../helpers/before.ts'
+import { tool } from '../../helpers/cluster/demo-cluster.ts'
+import { Site } from '../../helpers/cluster/site.ts'
+import { failure } from '../../helpers/fixtures/api-fixture.ts'
+import { runShoal } from '../../helpers/run-shoal.ts'
+import { imageOf, importedDisk, outcomeOf, volumesLike } from '../../helpers/scenarios/tasks.ts'
+import { until } from '../../helpers/until.ts'
+
+const test = suite('imports by a task')
+const site = new Site()
+const defaults = { policy: null, block_size: 512 } as const
+let customer: { url: string; token: string; ca: string }
+
+before(test, async () => {
+  await site.up('--peers', '1')
+  await site.api.call('project.create', { body: { name: 'shop', prefix: 'shop-' } } as never)
+  const body = { name: 'shop', role: 'operator', project: 'shop' }
+  const { token } = await site.api.call('token.create', { body } as never)
+  await until('the remote API', async () => (await site.api.call('remote.show')).urls.length > 0)
+  customer = { url: site.peer('p1').url, token, ca: (await site.api.call('remote.show')).ca! }
+})
+test.after(() => site.down())
+
+test('a download runs without privileges, shows no secret, and can be cancelled', async () => {
+  const server = createServer((_, response) => void response.write(Buffer.alloc(4096, 1)))
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/a.img?sig=hidden`
+  const body = { volume: 'slow', url, ...defaults }
+  const requested = once(server, 'request')
+  const { task } = await site.api.call('import.download', { body })
+  const [, response] = await requested
+  const reader = execFileSync('pgrep', ['-P', `${site.peer('p1').pid}`, '-f', 'reader-main'])
+  const users = execFileSync('ps', ['-o', 'uid=', '-s', `${reader}`.trim()], { encoding: 'utf8' })
+  assert.match(users, /^(\s*[1-9]\d*\n){2}$/)
+  await failure(site.api.call('import.download', { body }), 'busy')
+  const shown = [await site.api.call('task.list'), await site.api.call('history.list')]
+  assert.not.match(JSON.stringify(shown), 'hidden')
+  const closed = once(response, 'close')
+  assert.match(await site.run('task cancel import-slow'), `cancelled ${task}`)
+  await closed
+  server.close()
+  assert.is((await outcomeOf(site.api, task)).state, 'cancelled')
+})
+
+test('a customer uploads an image with the command, and may not make a peer fetch one', async () => {
+  await imageOf(site)
+  const ca = join(site.dir, 'customer-ca.pem')
+  writeFileSync(ca, customer.ca)
+  const env = { SHOAL_SERVER: customer.url, SHOAL_TOKEN: customer.token, SHOAL_CA_FILE: ca }
+  const line = ['volume', 'import', 'shop-os', join(site.dir, 'image.qcow2'), '--snapshot', 'base']
+  const { stdout, stderr } = await runShoal(line, { env })
+  assert.match(stdout + stderr, 'from a qcow2 image, equal to the source')
+  await site.assertContent('shop-os@base', importedDisk)
+  const body = { volume: 'shop-b', url: 'http://127.0.0.1:1/a.img', ...defaults }
+  await failure(new ApiClient(customer).call('import.download', { body }), 'denied')
+})
+
+test('an upload is refused before it is read, and one that breaks starts nothing', async () => {
+  const api = new ApiClient(customer)
+  async function* endless() {
+    for (;;) yield Buffer.alloc(2 ** 20)
+  }
+  async function* broken() {
+    yield importedDisk
+    throw new Error('the file is gone')
+  }
+  await failure(api.call('import.upload', { query: { volume: 'bank' }, file: endless() }), 'denied')
+  await failure(
+    api.call('import.upload', { query: { volume: 'shop-os' }, file: endless() }),
+    'exists',
+  )
+  const upload = api.call('import.upload', { query: { volume: 'shop-cut' }, file: broken() })
+  assert.is(await upload.catch(thrown => thrown.message), 'the file is gone')
+  assert.equal([await api.call('task.list'), await volumesLike(site, 'shop-cut')], [[], []])
+})
+
+test('an uploaded image that names a file of the peer fails, and leaves nothing', async () => {
+  const path = join(site.dir, 'overlay.qcow2')
+  await tool(
+    'qemu-img',
+    'create',
+    '-f',
+    'qcow2',
+    '-b',
+    join(site.dir, 'image.raw'),
+    '-F',
+    'raw',
+    path,
+  )
+  const api = new ApiClient(customer)
+  const file = createReadStream(path)
+  const { task } = await api.call('import.upload', { query: { volume: 'shop-evil' }, file })
+  const { state, error } = await outcomeOf(api, task)
+  assert.equal([state, await volumesLike(site, 'shop-evil')], ['failed', []])
+  assert.match(error!.message, 'refers to the file')
+})
+
+test.run()
