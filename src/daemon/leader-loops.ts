@@ -10,6 +10,7 @@ import { readDiskReports } from './own-report.ts'
 import type { PeerState } from './peer-state.ts'
 import { BinExpiry } from './reconcile/bin-expiry.ts'
 import { ConversionStarter } from './reconcile/conversion-starter.ts'
+import { createJoinTokenRenewal } from './reconcile/join-token-renewal.ts'
 import { ReconcileLoop } from './reconcile/loop.ts'
 import { SnapshotExpiry } from './reconcile/snapshot-expiry.ts'
 import { tableLimits } from './reconcile/tables.ts'
@@ -55,6 +56,7 @@ export class LeaderLoops {
       createRecoveryRecord(cluster, loops),
       new ConversionStarter(cluster, loops),
       createRecordUpgrade(cluster, loops),
+      createJoinTokenRenewal(cluster, loops),
     ]
   }
 

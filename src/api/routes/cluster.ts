@@ -2,6 +2,8 @@
 // handlers delegate to the services in src/services/cluster.
 
 import { Type } from 'typebox'
+import { joinCountMax } from '../../state/documents/join-counts.ts'
+import { ShoalError } from '../../common/errors.ts'
 import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
 import type { Caller } from '../../common/roles.ts'
@@ -211,12 +213,13 @@ export const clusterRoutes = {
   'cluster.token': define(
     {
       endpoint: 'POST /v1/cluster/token',
-      summary: 'Create a single-use join token',
+      summary: 'Create a token with which one or more peers can join',
       body: Type.Object({
         ttl_ms: Default(
           Type.Integer({ minimum: 1_000, maximum: 86_400_000 }),
           parseDuration(defaults.tokenLifetime),
         ),
+        count: Type.Optional(Type.Integer({ minimum: 1, maximum: joinCountMax, description: 'the number of peers; default: 1' })),
         replace: Type.Optional(
           Type.String({ description: 'a peer that is down, whose name the new peer will have' }),
         ),
@@ -245,14 +248,16 @@ export const clusterRoutes = {
     },
     async ({ services, caller, body }) => {
       requireLocalCaller({ caller, services }, 'creating a join token')
-      const { restricted } = body
+      const { restricted, count = 1 } = body
+      if (count > 1 && body.replace !== undefined)
+        throw new ShoalError('bad_request', 'a token that replaces a peer admits only one')
       const named =
         restricted && toGrants(await services.cluster.state(), restricted, restricted.read_only)
       const replaced = body.replace && (await services.peers.freeName(body.replace))
       // Reinstalling a restricted client must not make it trusted.
       const grants = named ?? (replaced ? await services.peers.grantsOf(replaced) : undefined)
       return {
-        ...(await services.membership.token(body.ttl_ms, grants)),
+        ...(await services.membership.token(body, grants)),
         ...(replaced && { replaced }),
       }
     },
@@ -287,7 +292,7 @@ export const clusterRoutes = {
   'cluster.revoke_token': define(
     {
       endpoint: 'DELETE /v1/cluster/tokens/:id',
-      summary: 'Revoke a join token that has not been used',
+      summary: 'Revoke a join token that is not used up',
       params: Type.Object({ id: Name }),
     },
     async ({ services, params }) => {

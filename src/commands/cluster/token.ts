@@ -12,21 +12,23 @@ const columns: Column<Reply<'cluster.list_tokens'>[number]>[] = [
   { header: 'id', value: row => row.id },
   { header: 'state', value: row => row.state },
   { header: 'expires', value: row => row.expires_at },
-  { header: 'used by', value: row => row.used_by ?? '-' },
+  { header: 'used by', value: row => row.peers.join() || '-' },
+  { header: 'left', value: row => String(row.count - row.peers.length), align: 'right' },
 ]
 
 const ttlMsMin = 1_000
 const ttlMsMax = 86_400_000
 
 export default class ClusterToken extends ShoalCommand {
-  static override summary = 'Create, list or revoke tokens that let one peer join'
+  static override summary = 'Create, list or revoke tokens that let peers join'
   static override description =
-    'Prints a token for `shoal cluster join` on the new peer. The token can be used once, ' +
+    'Prints a token for `shoal cluster join` on the new peer. The token can be used once, or --count times, ' +
     'until it expires or is revoked. It also lets the new peer authenticate the cluster.\n\n' +
     'With --restricted, the new peer is a client that can use only the projects and volumes ' +
     'that it is granted, and receives no keys. Any other peer is trusted with the whole cluster.'
   static override examples = [
     '<%= config.bin %> cluster token --ttl 10m',
+    '<%= config.bin %> cluster token --count 20 --ttl 4h',
     '<%= config.bin %> cluster token --replace p3',
     '<%= config.bin %> cluster token --restricted --project web',
     '<%= config.bin %> cluster token --list',
@@ -39,6 +41,7 @@ export default class ClusterToken extends ShoalCommand {
       default: defaults.tokenLifetime,
       helpValue: 'DURATION',
     }),
+    count: Flags.integer({ description: 'the number of peers that the token admits', helpValue: 'NUMBER', min: 1, exclusive: ['list', 'revoke', 'replace'] }),
     replace: Flags.string({
       description: 'let a reinstalled machine keep this name; its old record becomes NAME.lost',
       helpValue: 'PEER',
@@ -77,6 +80,7 @@ export default class ClusterToken extends ShoalCommand {
     const names = parseGrantFlags(flags, { text: '--restricted', isGiven: flags.restricted })
     const body = {
       ttl_ms,
+      count: flags.count,
       ...(names && { restricted: { ...names, read_only: flags['read-only'] === true } }),
       ...(flags.replace !== undefined && { replace: flags.replace }),
     }

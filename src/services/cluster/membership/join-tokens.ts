@@ -5,6 +5,7 @@ import type { Static } from 'typebox'
 import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { peerName } from '../../../data/state.ts'
+import { usesOf } from '../../../state/documents/join-counts.ts'
 import type { JoinTokenSchema } from './schemas.ts'
 
 /** A join token, without its secret. */
@@ -29,20 +30,24 @@ export class JoinTokens {
     const state = await this.#cluster.state()
     const nowMs = await this.#cluster.nowMs()
     const tokens = state.tokens.toSorted((a, b) => a.expires_ms - b.expires_ms)
-    return tokens.map(({ hash, expires_ms, used_by }) => {
-      const unusedState = expires_ms > nowMs ? 'open' : 'expired'
+    return tokens.map(token => {
+      const { count, admitted } = usesOf(state, token)
+      const peers = admitted.map(id => peerName(state, id))
+      const unusedState = token.expires_ms > nowMs ? 'open' : 'expired'
       return {
-        id: joinTokenId(hash),
-        state: used_by === null ? unusedState : 'used',
-        expires_at: new Date(expires_ms).toISOString(),
-        used_by: used_by === null ? null : peerName(state, used_by),
+        id: joinTokenId(token.hash),
+        state: peers.length < count ? unusedState : 'used',
+        expires_at: new Date(token.expires_ms).toISOString(),
+        used_by: peers.at(-1) ?? null,
+        count,
+        peers,
       }
     })
   }
 
   /**
-   * Revokes a join token that has not been used.
-   * @throws ShoalError `not_found`; `conflict` if a peer has joined with the token.
+   * Revokes a join token that could still admit a peer.
+   * @throws ShoalError `not_found`; `conflict` if the token is used up.
    */
   async revoke(id: string): Promise<void> {
     await this.#cluster.change(state => {
@@ -52,8 +57,9 @@ export class JoinTokens {
           next: 'list the join tokens: shoal cluster token --list',
         })
       }
-      if (token.used_by !== null) {
-        const peer = peerName(state, token.used_by)
+      const { count, admitted } = usesOf(state, token)
+      if (admitted.length >= count) {
+        const peer = peerName(state, admitted.at(-1)!)
         throw new ShoalError('conflict', `join token ${id} was already used by ${peer}`, {
           why: 'it admits no other peer',
           next: `if that peer should not be a member: shoal peer remove ${peer}`,

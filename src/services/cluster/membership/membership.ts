@@ -3,14 +3,17 @@
 // and keeps the daemon's view of its membership current. The API routes call it.
 
 import type { Static } from 'typebox'
-import { ShoalError } from '../../../common/errors.ts'
+import { sleep, systemClock } from '../../../common/clock.ts'
+import { isOutage, ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
+import { systemRandom } from '../../../common/random.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import { isUpgraded, unfinishedUpgrade, upgrades } from '../../../data/level.ts'
+import { isUpgraded, requireUpgrade, unfinishedUpgrade, upgrades } from '../../../data/level.ts'
 import type { Observations } from '../../../data/presence.ts'
 import type { RecoveredCluster, RestoredCluster } from '../../../data/protocol.ts'
 import type { Address } from '../../../data/state.ts'
 import { type GrantRecord, peerName } from '../../../data/state.ts'
+import { joinCounts } from '../../../state/documents/join-counts.ts'
 import { type NetworkChoice, networksOf } from '../../../state/documents/networks.ts'
 import type { PresenceOf } from '../views.ts'
 import { joinTokenId } from './join-tokens.ts'
@@ -20,6 +23,11 @@ import { describeFaultTolerance, votersView } from './voters.ts'
 
 /** How long `upgrade` waits for the leader. That covers the replacement of one whose control process hangs. */
 const upgradeMs = 60_000
+/** Ends a token for several peers. After each use, such a token is closed until the leader reopens it. */
+const sharedMark = '.shared'
+/** How long a peer with such a token waits for its turn. */
+const turnMs = 60_000
+const turnRetryMsMax = 2_000
 
 /** The name, addresses and failure domains with which the local peer registers. */
 export interface Self {
@@ -116,18 +124,23 @@ export class Membership {
 
   /** Issues a single-use join token that is valid for `ttlMs`. With `grants`, it admits a restricted client. */
   async token(
-    ttlMs: number,
+    { ttl_ms, count = 1 }: { ttl_ms: number; count?: number | undefined },
     grants?: GrantRecord[],
   ): Promise<{ id: string; token: string; expires_at: string; warning?: string | undefined }> {
     const { addresses, addressWarning: warning } = this.#self
+    if (count > 1) requireUpgrade(await this.#cluster.state(), 'a join token for several peers')
     const issued = await this.#cluster.data.request('cluster.token', {
-      ttl_ms: ttlMs,
+      ttl_ms,
       addresses,
       ...(grants && { grants }),
     })
+    if (count > 1) {
+      this.#cluster.invalidate()
+      await this.#cluster.change(joinCounts.edit(issued.hash, () => ({ count, admitted: [] })))
+    }
     return {
       id: joinTokenId(issued.hash),
-      token: issued.token,
+      token: count > 1 ? issued.token + sharedMark : issued.token,
       expires_at: new Date(issued.expires_at_ms).toISOString(),
       warning,
     }
@@ -138,9 +151,18 @@ export class Membership {
     if (role.witness && role.client)
       throw new ShoalError('bad_request', 'a peer cannot be both a witness and a client')
     const { peerName: peer_name, addresses, domains } = this.#self
-    const request = { token: token.trim(), ...role, peer_name, addresses, domains }
-    const joined = await this.#cluster.data.request('cluster.join', request)
-    return this.#joined(joined)
+    const [bare = '', rest] = token.trim().split(sharedMark)
+    const request = { token: bare, ...role, peer_name, addresses, domains }
+    const endMs = systemClock.monotonicMs() + (rest === undefined ? 0 : turnMs)
+    for (;;) {
+      try {
+        return this.#joined(await this.#cluster.data.request('cluster.join', request))
+      } catch (thrown) {
+        const isClosed = thrown instanceof ShoalError && (thrown.code === 'refused' || isOutage(thrown))
+        if (!isClosed || systemClock.monotonicMs() >= endMs) throw thrown
+        await sleep(systemRandom.fraction() * turnRetryMsMax)
+      }
+    }
   }
 
   /** Dry run of `leave`: it returns and throws the same, but changes nothing. */

@@ -57,7 +57,9 @@ export const JoinTokenSchema = Model('JoinToken', {
   id: Type.String(),
   state: Type.Enum(['open', 'used', 'expired']),
   expires_at: Type.String(),
-  used_by: Nullable(Type.String({ description: 'the peer that joined with it' })),
+  used_by: Nullable(Type.String({ description: 'the last peer that joined with it' })),
+  count: Type.Integer({ description: 'the number of peers that it admits' }),
+  peers: Type.Array(Type.String(), { description: 'all peers that joined with it' }),
 })
 
 /** The schema of `LeavingView`. */
