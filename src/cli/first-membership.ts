@@ -167,7 +167,7 @@ export async function addFirstDisks(
     forecast = plan && startingFrom(forecast, plan)
   }
   if (disks.length > 0) await ensureDefaultPolicy(api, note)
-  if (forecast?.effects.length) note(formatEffects(forecast.effects))
+  if (forecast?.effects.length) note(formatEffects(forecast))
   for (const line of formatAdditionConsequences(forecast)) note(line)
   return { disks, forecast }
 }

@@ -61,6 +61,7 @@ export function noteCall(method: MethodName): void {
 export function readOverwritten(state: ClusterState, commands: Command[]): void {
   for (const command of commands) {
     if (command.type === 'set_portal') void state.iscsi.portals
+    if (command.type === 'set_movement') void state.movement
     if (command.type === 'pause_task') void state.tasks
     if (!/^(set|flatten)_/.test(command.type) || !('volume' in command)) continue
     const find = (rows: VolumeRecord[]) => rows.find(one => one.id === command.volume)

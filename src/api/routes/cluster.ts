@@ -2,10 +2,9 @@
 // handlers delegate to the services in src/services/cluster.
 
 import { Type } from 'typebox'
-import { joinCountMax } from '../../state/documents/join-counts.ts'
-import { ShoalError } from '../../common/errors.ts'
 import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
+import { ShoalError } from '../../common/errors.ts'
 import type { Caller } from '../../common/roles.ts'
 import { checkLayers, refuseNewerData } from '../../disk/newer-data.ts'
 import {
@@ -18,6 +17,7 @@ import {
 import { toGrants } from '../../services/cluster/projects/grant-names.ts'
 import { PeerSchema } from '../../services/cluster/schemas.ts'
 import type { PeerView } from '../../services/cluster/views.ts'
+import { joinCountMax } from '../../state/documents/join-counts.ts'
 import { networksOf } from '../../state/documents/networks.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
@@ -219,7 +219,13 @@ export const clusterRoutes = {
           Type.Integer({ minimum: 1_000, maximum: 86_400_000 }),
           parseDuration(defaults.tokenLifetime),
         ),
-        count: Type.Optional(Type.Integer({ minimum: 1, maximum: joinCountMax, description: 'the number of peers; default: 1' })),
+        count: Type.Optional(
+          Type.Integer({
+            minimum: 1,
+            maximum: joinCountMax,
+            description: 'the number of peers; default: 1',
+          }),
+        ),
         replace: Type.Optional(
           Type.String({ description: 'a peer that is down, whose name the new peer will have' }),
         ),

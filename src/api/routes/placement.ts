@@ -175,6 +175,7 @@ export const PlanSchema = Model('PlacementPlan', {
       tolerates: Spread,
     }),
   ),
+  levels: Type.Array(Domain, { description: 'the levels of failure domains that the cluster has' }),
   moved: Type.Integer(),
   lower_bound: Type.Integer(),
   spread: Spread,

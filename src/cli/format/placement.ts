@@ -2,8 +2,9 @@
 // which peers, how long that takes, how balanced the result is, and which failures it tolerates.
 import type { Reply } from '../../api/contract.ts'
 import { renderTable } from '../../common/text/table.ts'
+import { formatTolerance } from '../../common/tolerance.ts'
 import { formatSize } from '../../common/units.ts'
-import type { CapacityOutput, PolicyOutput, Spread } from '../../placement/index.ts'
+import type { CapacityOutput, Spread } from '../../placement/index.ts'
 import { renderFields } from './output.ts'
 
 /** Maximum number of peer pairs in the table of moves. `--json` lists all of them. */
@@ -11,7 +12,7 @@ const movesShownMax = 20
 
 /** Formats the summary, the policies, the moves and the warnings of a plan. */
 export function formatPlan(plan: CapacityOutput): string {
-  const parts = [formatSummary(plan), formatPolicies(plan.policies)]
+  const parts = [formatSummary(plan), formatPolicies(plan)]
   if (plan.moves.length > 0) parts.push(formatMoves(plan))
   return [...parts, ...formatWarnings(plan)].join('\n\n')
 }
@@ -23,7 +24,7 @@ type Effect = Forecast['effects'][number]
 /** Formats the dry run of a change: its summary, each policy before and after, the moves and the remarks. */
 export function formatForecast(plan: Forecast): string {
   const parts = [formatSummary(plan)]
-  if (plan.effects.length > 0) parts.push(formatEffects(plan.effects))
+  if (plan.effects.length > 0) parts.push(formatEffects(plan))
   if (plan.moves.length > 0) parts.push(formatMoves(plan))
   const risks = plan.risks.map(risk => `needs confirmation: this would ${risk.message}`)
   const remarks = [...formatAutomatic(plan), ...formatWarnings(plan), ...risks]
@@ -48,7 +49,7 @@ function formatAutomatic({ automatic = [] }: Partial<Forecast>): string[] {
 }
 
 /** Formats a table of the policies before and after a change. */
-export function formatEffects(effects: readonly Effect[]): string {
+export function formatEffects({ effects, levels }: Pick<Forecast, 'effects' | 'levels'>): string {
   const change = (format: (side: Effect['before']) => string) => (row: Effect) => {
     const before = format(row.before)
     const after = format(row.after)
@@ -63,7 +64,11 @@ export function formatEffects(effects: readonly Effect[]): string {
       header: 'available',
       value: change(({ available }) => (available === null ? '-' : formatSize(available))),
     },
-    { header: 'tolerates loss of', value: change(formatTolerance) },
+    { header: 'data survives', value: change(side => formatTolerance(side.tolerates, levels)) },
+    {
+      header: 'writes survive',
+      value: change(side => formatTolerance(side.writes_tolerate, levels)),
+    },
   ])
 }
 
@@ -89,22 +94,13 @@ function formatImbalance(spread: Spread): string {
   return names.map(name => `${name} ${spread[name].toFixed(2)}`).join('  ')
 }
 
-function formatPolicies(policies: readonly PolicyOutput[]): string {
+function formatPolicies({ policies, levels }: CapacityOutput): string {
   return renderTable(policies, [
     { header: 'policy', value: row => String(row.name) },
     { header: 'pgs', value: row => String(row.pgs), align: 'right' },
     { header: 'replicas', value: row => String(row.members_per_pg), align: 'right' },
-    { header: 'tolerates loss of', value: formatTolerance },
+    { header: 'data survives', value: row => formatTolerance(row.tolerates, levels) },
   ])
-}
-
-/** Formats the simultaneous failures that never lose data: "2 disks, or 2 peers, or 1 rack". */
-function formatTolerance({ tolerates }: Pick<PolicyOutput, 'tolerates'>): string {
-  const names = ['disk', 'peer', 'rack', 'zone'] as const
-  const parts = names
-    .filter(name => tolerates[name] > 0)
-    .map(name => `${tolerates[name]} ${name}${tolerates[name] === 1 ? '' : 's'}`)
-  return parts.length === 0 ? 'nothing' : parts.join(', or ')
 }
 
 function formatMoves(plan: CapacityOutput): string {

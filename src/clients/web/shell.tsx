@@ -4,7 +4,7 @@ import type { ComponentChildren } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { ActionDialog } from './actions/dialog.tsx'
 import { Icon } from './components/icon.tsx'
-import { ErrorNote, Pending } from './components/ui.tsx'
+import { Callout, ErrorNote, Pending } from './components/ui.tsx'
 import { StatusContext, useQuery, useSession } from './data/hooks.ts'
 import { toggleTheme } from './data/theme.ts'
 import logo from './logo.svg'
@@ -32,7 +32,7 @@ interface ShellProps {
 
 /** Renders `children`, the content of the page `current`, once the status is known. */
 export function Shell({ pages, current, path, children }: ShellProps) {
-  const { notice, action } = useSession()
+  const { notice, action, outdated } = useSession()
   const main = useKeyboardNavigation(path)
   const query = useQuery('status.show')
   const { data: status, error } = query
@@ -68,7 +68,8 @@ export function Shell({ pages, current, path, children }: ShellProps) {
             <ErrorNote error={error}>
               <p>What is shown below is out of date. The console keeps retrying.</p>
             </ErrorNote>
-            <div class={error ? 'page stale' : 'page'}>{children}</div>
+            {!error && <OutdatedNote />}
+            <div class={error || outdated.size > 0 ? 'page stale' : 'page'}>{children}</div>
             {action && <ActionDialog key={action} action={action} />}
           </StatusContext.Provider>
         ) : (
@@ -77,6 +78,13 @@ export function Shell({ pages, current, path, children }: ShellProps) {
       </main>
       <output class="notice">{notice}</output>
     </div>
+  )
+}
+
+function OutdatedNote() {
+  if (useSession().outdated.size === 0) return null
+  return (
+    <Callout tone="warn">Parts of this page are out of date. The console keeps retrying.</Callout>
   )
 }
 
@@ -90,6 +98,7 @@ export function ScopedShell({ children }: Pick<ShellProps, 'children'>) {
         <Account />
       </aside>
       <main>
+        <OutdatedNote />
         <div class="page">{children}</div>
         {action && <ActionDialog key={action} action={action} />}
       </main>

@@ -41,7 +41,12 @@ export default class ClusterToken extends ShoalCommand {
       default: defaults.tokenLifetime,
       helpValue: 'DURATION',
     }),
-    count: Flags.integer({ description: 'the number of peers that the token admits', helpValue: 'NUMBER', min: 1, exclusive: ['list', 'revoke', 'replace'] }),
+    count: Flags.integer({
+      description: 'the number of peers that the token admits',
+      helpValue: 'NUMBER',
+      min: 1,
+      exclusive: ['list', 'revoke', 'replace'],
+    }),
     replace: Flags.string({
       description: 'let a reinstalled machine keep this name; its old record becomes NAME.lost',
       helpValue: 'PEER',

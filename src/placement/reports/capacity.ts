@@ -68,6 +68,8 @@ export interface DiskOutput {
 export interface CapacityOutput {
   readonly schema_version: 1
   readonly policies: PolicyOutput[]
+  /** The levels of failure domains that the topology has. */
+  readonly levels: (keyof Tolerance)[]
   readonly moved: number
   readonly lower_bound: number
   /** Largest deviation from the fair share, in members. */
@@ -116,6 +118,13 @@ export function capacityOf(
   return {
     schema_version: 1,
     policies: policyOutputs(topology, policies, planned),
+    levels: [
+      'disk',
+      'peer',
+      ...(['rack', 'zone'] as const).filter(level =>
+        input.topology.disks.some(disk => (disk[level] ?? null) !== null),
+      ),
+    ],
     moved: planned.moved,
     lower_bound: planned.lowerBound,
     spread: planned.spread,

@@ -16,13 +16,16 @@ export interface Tolerance {
   readonly zone: number
 }
 
-/** Returns the tolerance of the weakest PG. `table` must index the disks of `topology`. */
+/**
+ * Returns the failures that leave `needed` members of the weakest PG, by default those that have its data.
+ * `table` must index the disks of `topology`.
+ */
 export function toleranceOf(
   topology: CheckedTopology,
   policy: CheckedPolicy,
   table: PgTable,
+  needed = policy.width - policy.spare,
 ): Tolerance {
-  const needed = policy.width - policy.spare
   const numbers = {
     disk: numberDomains(topology, disk => [disk.drive]),
     peer: numberDomains(topology, disk => [disk.peer]),
@@ -44,9 +47,9 @@ export function toleranceOf(
  */
 export function toleranceIn(
   topology: Topology,
-): (policy: Policy, rows: readonly (readonly Id[])[]) => Tolerance {
+): (policy: Policy, rows: readonly (readonly Id[])[], needed?: number) => Tolerance {
   const checked = checkTopology(topology)
-  return (unchecked, rows) => {
+  return (unchecked, rows, needed) => {
     const [policy] = checkPolicies([unchecked])
     const { name, width } = policy
     const pgs = Math.max(1, rows.length)
@@ -57,7 +60,7 @@ export function toleranceIn(
         pg * width,
       )
     })
-    return toleranceOf(checked, policy, { name, pgs, width, disks: checked.ids, slots })
+    return toleranceOf(checked, policy, { name, pgs, width, disks: checked.ids, slots }, needed)
   }
 }
 

@@ -56,9 +56,9 @@ api('a plan changes nothing, uses names and matches the applied change', async (
   assert.is(shown.moved, 4)
   assert.is(shown.policies[0]!.name, 'default')
   assert.equal(shown.moves, [{ from: 'p3', to: 'p4', members: 4 }])
-  // The only disk that has reported uses 4096 bytes for as many members.
-  assert.is(shown.moved_bytes, 4096)
-  assert.is(shown.seconds, 4096)
+  // The only disk that has reported stores 8192 bytes of the policy for as many members.
+  assert.is(shown.moved_bytes, 8192)
+  assert.is(shown.seconds, 8192)
   assert.equal(fixture.data.proposals, [])
   const applied = await fixture.api.call('placement.change', { body: { change } })
   assert.equal(applied.policies, shown.policies)

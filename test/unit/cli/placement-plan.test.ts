@@ -75,7 +75,7 @@ cli('plans from a topology file, and accepts its own output as --previous', asyn
   // 48 of 192 replicas of 32 MiB move, half of them to each new disk at 1 MiB/s.
   assert.match(text.stdout, /data +1\.5GiB/)
   assert.match(text.stdout, /time +12m 48s/)
-  assert.match(text.stdout, /a +64 +3 +2 disks, or 2 peers, or 2 racks/)
+  assert.match(text.stdout, /a +64 +3 +2 disks, or 2 peers, or 2 racks$/m)
   assert.match(text.stdout, /FROM PEER +TO PEER +REPLICAS/)
 })
 

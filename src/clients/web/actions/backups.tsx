@@ -10,6 +10,7 @@ import { Callout } from '../components/ui.tsx'
 import type { Action, Field, Form } from '../data/action.ts'
 import type { ConsoleClient } from '../data/client.ts'
 import { counted, someOf } from '../data/text.ts'
+import { withTimeOfDay } from './timed-schedules.ts'
 import { limitField, parseRate, policyNames } from './volumes.tsx'
 
 type Target = Reply<'backup_target.add'>
@@ -130,7 +131,7 @@ export function createBackup(targets: string[], volume?: string): Action {
 
 /** Returns the console's action for `shoal schedule add`. `targets` must not be empty. */
 export function scheduleBackups(targets: string[], volume?: string): Action {
-  return {
+  const action: Action = {
     label: 'Add schedule',
     title: 'Back a volume up periodically',
     role: 'admin',
@@ -157,6 +158,11 @@ export function scheduleBackups(targets: string[], volume?: string): Action {
       return `Scheduled backups of ${(await client.call('backup.schedule', { body })).volume}`
     },
   }
+  return withTimeOfDay(action, {
+    volume: form => form.text('volume'),
+    keepField: 'keep_ms',
+    settings: form => ({ target: form.text('target'), limit: form.optional('limit', parseRate) }),
+  })
 }
 
 type Job = Reply<'backup.schedule'>

@@ -7,6 +7,7 @@ import { ShoalError } from '../../../common/errors.ts'
 import { Callout, ErrorNote } from '../components/ui.tsx'
 import { type Action, type Field, Form, fieldOf, type Secret } from '../data/action.ts'
 import type { ConsoleClient } from '../data/client.ts'
+import { inTermsOfForm } from '../data/form-errors.ts'
 import { useAction, useSession } from '../data/hooks.ts'
 import { FieldInput } from './fields.tsx'
 
@@ -133,7 +134,8 @@ function ActionForm({ action, attempt, onSubmit, onCancel }: FormProps) {
   const preview = usePreview(action, values)
   const name = action.confirm?.(form) ?? null
   const isReady = preview.isPassed && !attempt.isBusy && (name === null || typed.trim() === name)
-  const error = preview.error ?? (submitted === values ? attempt.error : null)
+  const thrown = preview.error ?? (submitted === values ? attempt.error : null)
+  const error = inTermsOfForm(thrown, action)
   const faulty = fieldOf(error, fields)
   return (
     <form

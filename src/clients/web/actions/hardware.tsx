@@ -14,7 +14,7 @@ type Peer = Reply<'peer.show'>
 
 /** Whether the disk serves nothing, so that its data can only be rebuilt from other replicas. */
 export function hasFailed({ state }: Disk): boolean {
-  return ['down', 'failed', 'fenced', 'unfit'].includes(state)
+  return ['down', 'failed', 'fenced'].includes(state)
 }
 
 /** Describes the drive as it is labelled, so that the operator finds it in the machine. */

@@ -1,6 +1,7 @@
 // The preview of a change that moves data, like `--dry-run` on the command line.
 import type { Contract, Reply } from '../../../api/contract.ts'
 import { formatDuration } from '../../../common/duration.ts'
+import { type DomainLevel, formatTolerance } from '../../../common/tolerance.ts'
 import { Callout, Facts, Message } from '../components/ui.tsx'
 import type { ConsoleClient } from '../data/client.ts'
 import { counted, show } from '../data/text.ts'
@@ -34,7 +35,7 @@ export function Plan({ plan, emptied = 0 }: { plan: Reply<'placement.plan'>; emp
     <>
       <Facts facts={facts} />
       {plan.effects.map(effect => (
-        <Facts facts={factsOf(effect)} />
+        <Facts facts={factsOf(effect, plan.levels)} />
       ))}
       {plan.automatic.map(sentence => (
         <p>
@@ -58,7 +59,7 @@ export function Plan({ plan, emptied = 0 }: { plan: Reply<'placement.plan'>; emp
 
 type Effect = Reply<'placement.plan'>['effects'][number]
 
-function factsOf({ policy, before, after }: Effect): Record<string, string> {
+function factsOf({ policy, before, after }: Effect, levels: DomainLevel[]): Record<string, string> {
   const change = (format: (side: Effect['before']) => string) => {
     const was = format(before)
     const will = format(after)
@@ -66,10 +67,9 @@ function factsOf({ policy, before, after }: Effect): Record<string, string> {
   }
   return {
     [`Replicas of ${policy}`]: change(side => String(side.members)),
+    'Writes need': change(side => String(side.min_in_sync)),
     Available: change(({ available }) => (available === null ? 'unknown' : show.size(available))),
-    'Tolerates loss of': change(({ tolerates: { disk, peer } }) => {
-      if (peer > 0) return counted(peer, 'peer')
-      return disk > 0 ? counted(disk, 'disk') : 'nothing'
-    }),
+    'Data survives the loss of': change(side => formatTolerance(side.tolerates, levels)),
+    'Writes survive the loss of': change(side => formatTolerance(side.writes_tolerate, levels)),
   }
 }

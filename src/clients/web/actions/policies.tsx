@@ -61,11 +61,11 @@ export function createPolicy(): Action {
     ],
     preview: async (client, form) => {
       const { body } = request(form, true)
-      const { redundancy, min_in_sync, pg_count } = await client.call('policy.create', { body })
+      const { redundancy, pg_count } = await client.call('policy.create', { body })
       const { dry_run: _, ...definition } = body
       return (
         <>
-          <Facts facts={{ Scheme: redundancy, 'Writes need': min_in_sync, Groups: pg_count }} />
+          <Facts facts={{ Scheme: redundancy, Groups: pg_count }} />
           {await previewPlan(client, { type: 'policy_create', definition })}
         </>
       )

@@ -5,7 +5,7 @@ import { policySettings } from '../../../common/settings/policy.ts'
 import { flagName, type SettingTable, type ValuesOf } from '../../../common/settings/table.ts'
 import { volumeSettings } from '../../../common/settings/volume.ts'
 import { type Action, checked, type Field, type Form } from '../data/action.ts'
-import { sentence } from '../data/text.ts'
+import { capitalized } from '../data/text.ts'
 
 /** A form that shows the current values. It sends only those that the operator has changed. */
 class SettingsForm<T extends SettingTable> {
@@ -15,7 +15,7 @@ class SettingsForm<T extends SettingTable> {
   constructor(table: T, current: ValuesOf<T>) {
     this.#table = table
     this.fields = Object.entries(table).map(([name, { type, label, help }]): Field => {
-      const field = { name, label, hint: sentence(help) }
+      const field = { name, label, hint: capitalized(help) }
       return type.placeholder === undefined
         ? { ...field, type: 'checkbox', initial: current[name] ? checked : '' }
         : { ...field, initial: String(type.format(current[name])) }

@@ -4,8 +4,9 @@ import { formatInterval, parsePositiveDuration } from '../../../common/duration.
 import { checkName, checkNewVolumeName } from '../../../common/names.ts'
 import { parseRetention } from '../../../common/retention.ts'
 import { Callout } from '../components/ui.tsx'
-import type { Action, Field } from '../data/action.ts'
+import type { Action, Field, Form } from '../data/action.ts'
 import { show, showTime, someOf } from '../data/text.ts'
+import { withTimeOfDay } from './timed-schedules.ts'
 import { exactly, volumesText } from './volumes.tsx'
 
 type Snapshot = Reply<'volume.snapshots'>['snapshots'][number]
@@ -130,7 +131,7 @@ export function deleteSnapshot({ id, name, clone_count }: Snapshot): Action {
 export function addSchedule(name: string): Action {
   const hint =
     '24h,7d,4w keeps all of the last 24 hours, one a day for 7 days, and one a week for 4 weeks.'
-  return {
+  const action: Action = {
     label: 'Add schedule',
     title: `Take snapshots of ${name} periodically`,
     role: 'operator',
@@ -149,6 +150,8 @@ export function addSchedule(name: string): Action {
       return `Added a schedule to ${name}`
     },
   }
+  const settings = (form: Form) => ({ lock_ms: form.optional('lock_ms', parsePositiveDuration) })
+  return withTimeOfDay(action, { volume: () => name, keepField: 'keep', settings })
 }
 
 /** Returns the console's action for `shoal schedule remove`. */

@@ -173,7 +173,8 @@ export function changePolicy(volume: Volume, status: Status): Action | null {
     preview: async (client, form) => {
       const { from, to, space } = await client.call('volume.set_policy', request(form, true))
       if (to.tolerates < from.tolerates) weaker.add(to.policy)
-      const scheme = (one: typeof to) => `${one.redundancy}, tolerates ${one.tolerates}`
+      const scheme = (one: typeof to) =>
+        `${one.redundancy}; the data survives ${counted(one.tolerates, 'failure')}`
       const facts = {
         Now: scheme(from),
         Then: scheme(to),

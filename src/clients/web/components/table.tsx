@@ -1,7 +1,7 @@
 // The table that every list uses, with its sorting, its selection of rows and its pages.
 import type { ComponentChildren } from 'preact'
 import { useEffect } from 'preact/hooks'
-import type { Query } from '../data/hooks.ts'
+import { type Query, useNarrow } from '../data/hooks.ts'
 import { setParameters, useParameter } from '../data/route.ts'
 import type { IconName } from './icon.tsx'
 import { Empty, ErrorNote, Pending } from './ui.tsx'
@@ -10,7 +10,10 @@ import { Empty, ErrorNote, Pending } from './ui.tsx'
 export interface Column<Row> {
   header: string
   cell: (row: Row) => ComponentChildren
-  /** `number` aligns it to the right, `wide` hides it on a phone, and `buttons` hides its header. */
+  /**
+   * `number` aligns it to the right, and `buttons` hides its header. `wide` hides it on a phone, or with
+   * `below` moves it under the row's name.
+   */
   class?: string
   /** The value of the parameter `sort` that a click on the header selects. */
   sort?: string
@@ -39,6 +42,7 @@ export function Table<Row>({
   selection,
   nameOf = keyOf,
 }: TableProps<Row>) {
+  const below = useNarrow() ? columns.filter(one => one.class?.includes('below')) : []
   if (!rows) return <Pending query={query!} />
   if (rows.length === 0) return <Empty {...empty}>{empty.hint}</Empty>
   return (
@@ -61,9 +65,14 @@ export function Table<Row>({
               {selection && (
                 <Checkbox label={nameOf(row)} keys={[keyOf(row)]} selection={selection} />
               )}
-              <th scope="row">{columns[0]!.cell(row)}</th>
+              <th scope="row">
+                {columns[0]!.cell(row)}
+                {below.map(column => (
+                  <div class="muted">{column.cell(row)}</div>
+                ))}
+              </th>
               {columns.slice(1).map(column => (
-                <td class={column.class}>{column.cell(row)}</td>
+                <td class={column.class}>{!below.includes(column) && column.cell(row)}</td>
               ))}
             </tr>
           ))}

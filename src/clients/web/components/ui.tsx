@@ -33,6 +33,7 @@ const statesByTone: [Tone, string[]][] = [
     'warn',
     [
       'degraded',
+      'unfit',
       'suspect',
       'slow',
       'paused',
@@ -56,7 +57,6 @@ const statesByTone: [Tone, string[]][] = [
       'fenced',
       'stalled',
       'stuck',
-      'unfit',
       'failing',
       'diverged',
       'damaged',
@@ -70,9 +70,10 @@ export function toneOf(state: string): Tone {
   return statesByTone.find(([, states]) => states.includes(state))?.[0] ?? 'neutral'
 }
 
-/** Shows a state under the name that the command line uses. */
+/** Shows a state under the name that the command line uses, except that an unfit disk is rebuilding. */
 export function StateBadge({ state }: { state: string }) {
-  return <span class={`badge ${toneOf(state)}`}>{state.replaceAll('_', ' ')}</span>
+  const text = state === 'unfit' ? 'rebuilding' : state.replaceAll('_', ' ')
+  return <span class={`badge ${toneOf(state)}`}>{text}</span>
 }
 
 /** The title of a page, with its actions as children. */

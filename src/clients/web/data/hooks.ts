@@ -14,6 +14,8 @@ export const SessionContext = createContext<Session | null>(null)
 export const slowRefreshMs = 10_000
 
 const cachedMax = 100
+/** The greatest age of a cached reply that is shown, and the longest wait for a refresh. */
+const freshMs = 5_000
 /**
  * The delay before a query is repeated after its input has changed, so that typing a search sends
  * only one request.
@@ -38,48 +40,76 @@ export interface Query<T> {
   error: unknown
 }
 
-/** Keeps the reply of a GET endpoint current. After `input` changes, the old reply stays until the next. */
+/**
+ * Keeps the reply of a GET endpoint current. After `input` changes, the old reply stays until the next.
+ * A change of `cause` repeats the query at once.
+ */
 export function useQuery<K extends EndpointName>(
   name: K,
   input: Request<K> = {},
   intervalMs = refreshMs,
+  cause = '',
 ): Query<Reply<K>> {
   const session = useContext(SessionContext)!
   const hasStarted = useRef(false)
   const key = JSON.stringify([name, input])
-  const [query, setQuery] = useState<Query<Reply<K>>>({
-    data: session.cache.get(key) as Reply<K> | undefined,
-    error: null,
+  const [query, setQuery] = useState<Query<Reply<K>>>(() => {
+    const cached = session.cache.get(key)
+    const isFresh = cached && Date.now() - cached.readMs < freshMs
+    return { data: isFresh ? (cached.data as Reply<K>) : undefined, error: null }
   })
+  const hasData = useRef(false)
+  hasData.current = query.data !== undefined
   useEffect(() => {
     const unmounted = new AbortController()
-    const refresh = () =>
-      session.client.call(name, input).then(
-        data => {
-          session.cache.delete(key)
-          session.cache.set(key, data)
-          if (session.cache.size > cachedMax)
-            session.cache.delete(session.cache.keys().next().value!)
-          if (!unmounted.signal.aborted) setQuery({ data, error: null })
-        },
-        error => {
-          if (!unmounted.signal.aborted) setQuery(({ data }) => ({ data, error }))
-        },
+    // A page that asks a certain peer reports the silence of that peer itself.
+    const mark = (isLate: boolean) =>
+      session.markOutdated(
+        unmounted,
+        isLate && hasData.current && !input.peer && !unmounted.signal.aborted,
       )
+    const refresh = async () => {
+      const late = setTimeout(() => mark(true), freshMs)
+      try {
+        const data = await session.client.call(name, input)
+        session.cache.delete(key)
+        session.cache.set(key, { data, readMs: Date.now() })
+        if (session.cache.size > cachedMax) session.cache.delete(session.cache.keys().next().value!)
+        if (!unmounted.signal.aborted) setQuery({ data, error: null })
+        mark(false)
+      } catch (error) {
+        if (!unmounted.signal.aborted) setQuery(({ data }) => ({ data, error }))
+        mark(!(error instanceof ShoalError && error.code === 'not_found'))
+      }
+      clearTimeout(late)
+    }
     const start = () => session.repeat(refresh, intervalMs, unmounted.signal)
     const timer = setTimeout(start, hasStarted.current ? inputDelayMs : 0)
     hasStarted.current = true
     return () => {
       clearTimeout(timer)
       unmounted.abort()
+      mark(false)
     }
-  }, [session, key])
+  }, [session, key, cause])
   return query
 }
 
 /** Returns the reply of a query for one object, unless that object no longer exists. */
 export function foundData<T>({ data, error }: Query<T>): T | undefined {
   return error instanceof ShoalError && error.code === 'not_found' ? undefined : data
+}
+
+/** Returns whether the window has the width of a phone, at which tables omit their `wide` columns. */
+export function useNarrow(): boolean {
+  const [media] = useState(() => matchMedia('(width < 760px)'))
+  const [isNarrow, setNarrow] = useState(media.matches)
+  useEffect(() => {
+    const unmounted = new AbortController()
+    media.addEventListener('change', () => setNarrow(media.matches), { signal: unmounted.signal })
+    return () => unmounted.abort()
+  }, [media])
+  return isNarrow
 }
 
 /** Provides the cluster's status, which the shell keeps current, to all pages. */

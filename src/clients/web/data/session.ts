@@ -38,8 +38,10 @@ export class Session {
   readonly client: ConsoleClient
   readonly user: Reply<'token.whoami'>
   readonly io = new IoHistory(refreshMs)
-  /** The latest reply to each query, so that a page shows data as soon as it is opened again. */
-  readonly cache = new Map<string, unknown>()
+  /** The latest reply to each query, with its time, so that a page that is opened again need not wait. */
+  readonly cache = new Map<string, { data: unknown; readMs: number }>()
+  /** The queries whose shown reply could not be refreshed in time. */
+  readonly outdated = new Set<object>()
   /** The event log, oldest first; null until it has been read. */
   events: ClusterEvent[] | null = null
   /** The confirmation of the operator's latest action, for a few seconds. */
@@ -113,6 +115,14 @@ export class Session {
   /** Opens the dialog of `action`, or closes the dialog if it is null. */
   show(action: Action | null): void {
     this.action = action
+    this.#emit('change')
+  }
+
+  /** Records whether the reply that `query` shows is out of date. */
+  markOutdated(query: object, isOutdated: boolean): void {
+    if (this.outdated.has(query) === isOutdated) return
+    if (isOutdated) this.outdated.add(query)
+    else this.outdated.delete(query)
     this.#emit('change')
   }
 

@@ -22,9 +22,23 @@ export function counted(count: number, noun: string): string {
   return `${count.toLocaleString('en')} ${noun}${count === 1 ? '' : 's'}`
 }
 
+/** The first words that are no names, and the kinds of object, which are names only before a verb. */
+const plainStart = new RegExp(
+  '^(?:(?:the|an?|this|that|these|there|it|its|no|not|nothing|none|only|all|every|each|one|some|another|' +
+    'cannot|if|to|on|in|at|for|with|without|invalid|unknown|missing|use|check|choose|retry|wait|run|add|' +
+    'create|delete|remove|list|see|set|have|try|[a-z]+(?:ing|ed))[ ,]|' +
+    '(?:volume|snapshot|peer|disk|policy|project|backup|target|mirror|share|service|export|host|token|' +
+    'schedule|cluster|task|alert|writes|data)s? (?!(?:is|was|has|does|cannot|already)\\b))',
+)
+
 /** Capitalizes a message, unless it starts with a command or with what may be a name. */
 export function sentence(text: string): string {
-  return text.replace(/^(?!shoal )[a-z](?=[a-z]*[ ,])/, letter => letter.toUpperCase())
+  return plainStart.test(text) ? capitalized(text) : text
+}
+
+/** Capitalizes a text that starts with no name. */
+export function capitalized(text: string): string {
+  return text.replace(/^[a-z]/, letter => letter.toUpperCase())
 }
 
 /**

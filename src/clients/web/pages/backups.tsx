@@ -4,6 +4,7 @@ import { formatInterval } from '../../../common/duration.ts'
 import { formatBackupRetention } from '../../../common/retention.ts'
 import * as actions from '../actions/backups.tsx'
 import { ActionButtons } from '../actions/dialog.tsx'
+import { removeNamedSchedule } from '../actions/timed-schedules.ts'
 import { JobState } from '../components/job.tsx'
 import { type Column, FirstRowsNote, Table, useFirstRows } from '../components/table.tsx'
 import { BackLink, Card, PageHeader, SearchField, StateBadge } from '../components/ui.tsx'
@@ -47,6 +48,10 @@ const jobColumns: Column<Reply<'backup.create'>>[] = [
             actions.cancelJob(row.volume, 'backup', row.target),
           row.schedule && actions.editBackupSchedule(row, row.schedule),
           row.schedule && actions.unscheduleBackups(row),
+          // The dialog gives this name to a schedule with a time of day.
+          row.named_schedules.includes(`${row.volume}-${row.target}`) &&
+            !row.schedule &&
+            removeNamedSchedule(`${row.volume}-${row.target}`),
         ]}
       />
     ),
@@ -150,7 +155,7 @@ const backupColumns: Column<Backup>[] = [
   { header: 'Backup', cell: row => `${row.volume}@${row.snapshot}` },
   { header: 'Volume', class: 'wide', cell: row => row.owner ?? 'gone' },
   { header: 'State', cell: row => <StateBadge state={row.state} /> },
-  { header: 'Taken', class: 'wide short', cell: row => orDash(row.taken_at, showTime) },
+  { header: 'Taken', class: 'wide below short', cell: row => orDash(row.taken_at, showTime) },
   { header: 'Verified', class: 'wide short', cell: row => orDash(row.verified_at, showTime) },
   { header: 'Kind', class: 'wide', cell: row => (row.sequence === 0 ? 'full' : 'incremental') },
   { header: 'Size', class: 'number wide', cell: row => orDash(row.size, show.size) },
@@ -162,7 +167,13 @@ const backupColumns: Column<Backup>[] = [
 export function BackupTargetPage({ name }: { name: string }) {
   const search = useFirstRows()
   const input = { params: { name }, query: { ...search, kept: true } }
-  const query = useQuery('backup.list', input, bucketRefreshMs)
+  const jobs = useQuery(
+    'backup.status',
+    { query: { ...search, match: `${name} ${search.match}` } },
+    slowRefreshMs,
+  )
+  const newest = jobs.data?.backups.flatMap(one => one.last?.snapshot ?? []).sort() ?? []
+  const query = useQuery('backup.list', input, bucketRefreshMs, newest.join())
   return (
     <>
       <BackLink page="backups" label="Backups" />

@@ -170,7 +170,12 @@ function DiskDetails({ known }: { known: Disk }) {
         <ActionButtons actions={actions} />
       </PageHeader>
       {isPeerDown && <Callout tone="error">Its peer {disk.peer} is down.</Callout>}
-      {(hardware.hasFailed(disk) || disk.reason) && (
+      {disk.state === 'unfit' && (
+        <Callout tone="warn">
+          The disk is being rebuilt from the other replicas, and then serves again by itself.
+        </Callout>
+      )}
+      {(hardware.hasFailed(disk) || (disk.reason && disk.state !== 'unfit')) && (
         <Callout tone="error">
           <strong>The drive is {hardware.describeDrive(disk)}.</strong>
           <p>{disk.reason && <Message text={disk.reason} />}</p>

@@ -20,7 +20,7 @@ const columns: Column<Reply<'export.create'>>[] = [
     cell: ({ kind, volume }) =>
       kind === 'nvme' ? <a href={`#/exports/${volume}`}>{kind}</a> : kind,
   },
-  { header: 'Address', class: 'wide', cell: row => <code>{row.uri}</code> },
+  { header: 'Address', class: 'wide below', cell: row => <code>{row.uri}</code> },
   {
     header: 'Actions',
     class: 'buttons',

@@ -28,7 +28,7 @@ const columns: Column<Share>[] = [
   { header: 'Name', cell: row => <a href={`#/shares/${row.volume}`}>{row.volume}</a> },
   { header: 'State', cell: row => <StateBadge state={row.state} /> },
   { header: 'Protocol', cell: row => row.protocol.toUpperCase() },
-  { header: 'Address', class: 'wide', cell: row => <code>{row.uri}</code> },
+  { header: 'Address', class: 'wide below', cell: row => <code>{row.uri}</code> },
   {
     header: 'Served by',
     class: 'wide',

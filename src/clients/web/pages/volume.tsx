@@ -9,6 +9,7 @@ import { createTarget } from '../actions/iscsi.ts'
 import { createNvmeExport } from '../actions/nvme.ts'
 import { configureVolume, limitSnapshots } from '../actions/settings.ts'
 import * as snapshots from '../actions/snapshots.tsx'
+import { removeNamedSchedule } from '../actions/timed-schedules.ts'
 import * as volumes from '../actions/volumes.tsx'
 import { PeerLinks } from '../components/peer-links.tsx'
 import { type Column, Pager, pageLength, Table, useOffset } from '../components/table.tsx'
@@ -237,7 +238,7 @@ function Uses({ volume: { name, attachments, exports, shared } }: { volume: Volu
       header: 'As',
       cell: ({ kind, page }) => (page ? <a href={`#/${page}/${name}`}>{kind}</a> : kind),
     },
-    { header: 'Address', class: 'wide', cell: row => row.uri && <code>{row.uri}</code> },
+    { header: 'Address', class: 'wide below', cell: row => row.uri && <code>{row.uri}</code> },
     {
       header: 'Actions',
       class: 'buttons',
@@ -299,7 +300,7 @@ const snapshotColumns: Column<Snapshot>[] = [
       </>
     ),
   },
-  { header: 'Created', class: 'wide short', cell: row => showTime(row.created_at) },
+  { header: 'Created', class: 'wide below short', cell: row => showTime(row.created_at) },
   { header: 'Expires', class: 'wide short', cell: row => orDash(row.expires_at, showTime) },
   {
     header: 'Clones',
@@ -357,7 +358,8 @@ function Snapshots({ volume }: { volume: Volume }) {
  * A snapshot schedule on a volume's page. One with a name belongs to all volumes that it selects,
  * so it cannot be removed there.
  */
-type Schedule = Volume['schedules'][number] & { name?: string }
+type Schedule = Volume['schedules'][number] &
+  Partial<Pick<Reply<'named_schedule.show'>, 'name' | 'only' | 'at' | 'time_zone'>>
 
 const scheduleColumns: Column<Schedule>[] = [
   {
@@ -365,6 +367,7 @@ const scheduleColumns: Column<Schedule>[] = [
     cell: row => (
       <>
         {formatInterval(row.every_ms)}
+        {row.at && `, at ${row.at} (${row.time_zone})`}
         {row.name && <div class="muted">Schedule {row.name}</div>}
       </>
     ),
@@ -380,7 +383,11 @@ const scheduleColumns: Column<Schedule>[] = [
     cell: row => (
       <ActionButtons
         subject={`schedule ${formatInterval(row.every_ms)}`}
-        actions={[row.name === undefined && snapshots.removeSchedule(row)]}
+        actions={[
+          row.name === undefined
+            ? snapshots.removeSchedule(row)
+            : row.only?.length === 1 && removeNamedSchedule(row.name),
+        ]}
       />
     ),
   },

@@ -69,7 +69,7 @@ const binColumns: Column<Row>[] = [
   ...sizeColumns,
   {
     header: 'Deleted',
-    class: 'wide short',
+    class: 'wide below short',
     sort: 'deleted',
     cell: row => orDash(row.deleted_ms, showTime),
   },

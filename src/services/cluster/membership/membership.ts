@@ -158,7 +158,8 @@ export class Membership {
       try {
         return this.#joined(await this.#cluster.data.request('cluster.join', request))
       } catch (thrown) {
-        const isClosed = thrown instanceof ShoalError && (thrown.code === 'refused' || isOutage(thrown))
+        const isClosed =
+          thrown instanceof ShoalError && (thrown.code === 'refused' || isOutage(thrown))
         if (!isClosed || systemClock.monotonicMs() >= endMs) throw thrown
         await sleep(systemRandom.fraction() * turnRetryMsMax)
       }

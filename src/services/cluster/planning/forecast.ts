@@ -4,6 +4,7 @@
 import type { Static } from 'typebox'
 import { defaults } from '../../../common/defaults.ts'
 import { formatSize } from '../../../common/units.ts'
+import type { PolicyUsage } from '../../../data/protocol.ts'
 import {
   type ClusterState,
   dataShards,
@@ -39,6 +40,7 @@ import { volumesOf } from '../views.ts'
 import type { EffectSchema, RiskSchema } from './schemas.ts'
 import { splitPgs, type TopologyChange } from './topology-change.ts'
 import { type DataChange, netGrowthOf, noDataChange } from './volume-steps.ts'
+import { withinQuorum } from './write-tolerance.ts'
 
 /** One policy before a change, and after all data has moved. */
 export type Effect = Static<typeof EffectSchema>
@@ -62,6 +64,8 @@ export interface ForecastInput {
   /** What the change does to volumes. By default, it does nothing. */
   data?: DataChange
   spaces: DiskSpaces
+  /** The stored bytes by disk and policy. Without them, a disk's bytes are divided by the volumes' sizes. */
+  usage?: PolicyUsage['disks'] | undefined
   /** The rate at which one disk copies. */
   bytesPerSecond: number
 }
@@ -79,6 +83,7 @@ const noService: Service = {
   uses_hard_disks: false,
   available: 0,
   tolerates: { disk: 0, peer: 0, rack: 0, zone: 0 },
+  writes_tolerate: { disk: 0, peer: 0, rack: 0, zone: 0 },
 }
 
 /**
@@ -118,11 +123,10 @@ async function outcomeOf(input: ForecastInput): Promise<Forecast> {
   const plan = await planOf(before, state, bytesPerSecond)
   const noSpace = noSpaceWarnings(state, plan.policies, withNewDisks(state, spaces))
   const tables = finalTables(state, plan)
-  const was = servicesOf(before, presentTables(before), input.spaces)
-  const will = servicesOf(state, tables, spaces, netGrowthOf(data))
+  const was = servicesOf(before, presentTables(before), input.spaces, one => one.min_in_sync)
+  const will = servicesOf(state, tables, spaces, finalMinInSync, netGrowthOf(data))
   const effects = state.policies.map(policy => {
-    const service = will.get(policy.id)!
-    const after = { ...service, min_in_sync: finalMinInSync(policy, service.members) }
+    const after = will.get(policy.id)!
     return { policy: policy.name, before: was.get(policy.id) ?? noService, after }
   })
   const risks = state.policies.flatMap((policy, at) => {
@@ -130,7 +134,7 @@ async function outcomeOf(input: ForecastInput): Promise<Forecast> {
     const earlier = before.policies.find(one => one.id === policy.id)
     return earlier ? risksOf(input, earlier, effects[at]!, overflow) : []
   })
-  const rebalanced = movedBytes(state, tables, spaces)
+  const rebalanced = movedBytes(state, tables, spaces, input.usage)
   const busiest = plan.disks.reduce((most, one) => Math.max(most, one.arriving, one.leaving), 0)
   let moved_bytes = rebalanced
   let slowestBytes = (busiest * rebalanced) / Math.max(1, plan.moved)
@@ -259,6 +263,7 @@ function servicesOf(
   state: ClusterState,
   tables: Tables,
   spaces: DiskSpaces,
+  minInSyncOf: (policy: PolicyRecord, members: number) => number,
   growth?: ReadonlyMap<number, number>,
 ): Map<number, Service> {
   const projection = new Projection(state, spaces, distributionsOf(tables), growth)
@@ -266,13 +271,17 @@ function servicesOf(
   const rotating = new Set(state.disks.filter(disk => disk.class === 'hdd').map(disk => disk.id))
   const serviceOf = (policy: PolicyRecord): Service => {
     const rows = tables.get(policy.id)!
+    const members = rows.reduce((fewest, row) => Math.min(fewest, row.length), rows[0]?.length ?? 0)
+    const min_in_sync = minInSyncOf(policy, members)
+    const rules = placementPolicy(state, policy)
     return {
-      members: rows.reduce((fewest, row) => Math.min(fewest, row.length), rows[0]?.length ?? 0),
-      min_in_sync: policy.min_in_sync,
+      members,
+      min_in_sync,
       class: classRuleOf(state, policy),
       uses_hard_disks: rows.some(row => row.some(disk => rotating.has(disk))),
       available: projection.available(policy),
-      tolerates: toleranceOf(placementPolicy(state, policy), rows),
+      tolerates: toleranceOf(rules, rows),
+      writes_tolerate: withinQuorum(state, toleranceOf(rules, rows, min_in_sync)),
     }
   }
   return new Map(state.policies.map(policy => [policy.id, serviceOf(policy)]))
@@ -300,12 +309,20 @@ function finalMinInSync(policy: PolicyRecord, members: number): number {
   return Math.max(policy.min_in_sync, Math.min(policy.deferred_min_in_sync ?? 0, members - 1))
 }
 
-function movedBytes(state: ClusterState, tables: Tables, spaces: DiskSpaces): number {
+function movedBytes(
+  state: ClusterState,
+  tables: Tables,
+  spaces: DiskSpaces,
+  usage: ForecastInput['usage'] = {},
+): number {
   const sizes = new ReplicaSizes(state, spaces)
   let bytes = 0
   for (const { id, pgs } of state.policies) {
+    const measured = pgs.flatMap(pg => pg.in_sync).filter(disk => usage[disk] !== undefined)
+    const stored = [...new Set(measured)].reduce((sum, disk) => sum + (usage[disk]![id] ?? 0), 0)
+    const size = measured.length > 0 ? stored / measured.length : sizes.of(id)
     for (const { index, members } of pgs)
-      bytes += sizes.of(id) * tables.get(id)![index]!.filter(one => !members.includes(one)).length
+      bytes += size * tables.get(id)![index]!.filter(one => !members.includes(one)).length
   }
   return Math.round(bytes)
 }

@@ -102,7 +102,8 @@ export class PlacementService {
     const spaces = await this.#spaces()
     const bytesPerSecond = rate ?? CAPACITY_DEFAULTS.bytesPerSecond
     const data = await this.#dataChange(change, after)
-    const outcome = await forecast({ change, before, after, data, spaces, bytesPerSecond })
+    const usage = (await this.#cluster.data.request('policy.usage', {})).disks
+    const outcome = await forecast({ change, before, after, data, spaces, usage, bytesPerSecond })
     return withNames(after, outcome)
   }
 

@@ -104,7 +104,7 @@ export class Movement {
   /** Pauses or resumes the movement of healthy data. Rebuilds have a pause of their own. */
   async pause(isPaused: boolean): Promise<void> {
     const unchanged = { per_disk: null, per_peer: null, total: null }
-    await this.#cluster.change({ type: 'set_movement', paused: isPaused, ...unchanged })
+    await this.#cluster.change(() => ({ type: 'set_movement', paused: isPaused, ...unchanged }))
   }
 
   /** Changes the given limits and returns the resulting settings. */

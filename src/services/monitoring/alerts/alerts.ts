@@ -102,8 +102,8 @@ export class Alerts {
   }
 
   /**
-   * Sends a test message from this peer. A success ends the warning of a target that has nothing
-   * pending, which no retry would end.
+   * Sends a test message from this peer. A failure marks the target as failed. A success ends that
+   * if the target has nothing pending, because no retry would.
    * @throws ShoalError `refused` if the delivery fails for any recipient.
    */
   async test(name: string): Promise<void> {
@@ -115,7 +115,7 @@ export class Alerts {
     const message = messageOf(test, { cluster: state.name, peer })
     const failure = describeFailures(await urls.deliver(channel, message))
     const isRetried = targetView(state.alerts, target).pending > 0
-    if (failure === null && target.failure !== null && !isRetried && state.reachable)
+    if (failure !== target.failure && (failure !== null || !isRetried) && state.reachable)
       await this.#cluster.change({
         type: 'record_alert_delivery',
         target: name,
