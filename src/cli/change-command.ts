@@ -1,12 +1,14 @@
 // The base class of commands that can move data, such as `disk drain` and `policy set`. With
 // --dry-run it prints what the change would do. Otherwise it asks before a change for the worse, applies
 // the change and summarizes the resulting data movement.
+
 import { Flags } from '@oclif/core'
 import type { ApiClient, CallInput } from '../api/client.ts'
 import { ShoalError } from '../common/errors.ts'
 import { parseSize } from '../common/units.ts'
 import { type ClientValues, confirmFlags, ShoalCommand } from './base-command.ts'
 import type { ConfirmValues } from './confirm.ts'
+import type { ConfirmedMove } from './export-moves.ts'
 import { type Forecast, formatConsequences, formatForecast } from './format/placement.ts'
 
 /** A change to the topology or to a policy, as the placement API accepts it. */
@@ -96,12 +98,14 @@ export abstract class ChangeCommand extends ShoalCommand {
   /**
    * Applies `change` and prints `successMessage`. With --dry-run, only prints the plan.
    * @param finish Runs after the change, and returns further fields of the JSON result.
+   * @param move The exports that move in the same commit.
    */
   protected async change(
     change: Change,
     flags: ChangeValues & { 'allow-short'?: boolean },
     successMessage: string,
     finish?: () => Promise<object>,
+    move?: ConfirmedMove,
   ): Promise<void> {
     if (flags['dry-run']) return this.preview(change, flags, await finish?.())
     const allow_short = flags['allow-short'] ?? false
@@ -109,7 +113,9 @@ export abstract class ChangeCommand extends ShoalCommand {
     const api = this.client(flags)
     const risks = describeRisks(await tryForecast(api, change))
     if (risks.length > 0) await this.confirmDestructive(risks.join('; '), subjectOf(change), flags)
-    const plan = await api.call('placement.change', { body })
+    const plan = await (move?.to ?? api).call('placement.change', {
+      body: { ...body, take_exports: move?.volumes },
+    })
     this.print(flags.json, { ...plan, ...(await finish?.()) }, () => successMessage)
     for (const line of formatConsequences(plan)) this.note(line)
   }

@@ -9,6 +9,16 @@ import { confirmFlags } from './base-command.ts'
 /** The result of a move. */
 export type Move = Reply<'export.move'>
 
+/** A move that the operator has confirmed. */
+export interface ConfirmedMove {
+  /** The client of the peer that takes the exports. */
+  to: ApiClient
+  /** The volumes whose exports move. Undefined for none, and in a dry run. */
+  volumes: string[] | undefined
+  /** Moves them unless another request has, and returns the result. A dry run only lists them. */
+  run: () => Promise<Move>
+}
+
 /** The command's `confirmDestructive`, with its flags. */
 type Ask = (action: string, name: string) => Promise<void>
 
@@ -22,27 +32,24 @@ export const exportsToFlags = {
   ...confirmFlags,
 }
 
-/**
- * Asks the operator to confirm the takeover of the exports of the peer `from` by that of `to`.
- * @returns The function that moves exactly the confirmed ones, or only lists them in a dry run.
- */
+/** Asks the operator to confirm the takeover of the exports of the peer `from` by that of `to`. */
 export async function confirmMove(
   from: string,
   to: ApiClient,
   isDryRun: boolean,
   ask: Ask,
-): Promise<() => Promise<Move>> {
+): Promise<ConfirmedMove> {
   const plan = await to.call('export.move', { body: { from, dry_run: true } })
   const volumes = [...new Set(plan.exports.map(one => one.volume))]
-  if (volumes.length === 0 || isDryRun) return async () => plan
+  if (volumes.length === 0 || isDryRun) return { to, volumes: undefined, run: async () => plan }
   await ask(`disconnect the clients of ${countOf(plan)} on ${from}`, from)
   const body = { from, volumes, takeover: true, dry_run: false }
-  return async () => ({ ...(await to.call('export.move', { body })), skipped: plan.skipped })
+  const run = async () => ({ ...(await to.call('export.move', { body })), skipped: plan.skipped })
+  return { to, volumes, run }
 }
 
 /**
- * Asks the operator to confirm the move of a peer's exports to the peer of `--exports-to`, and
- * returns the function that moves them.
+ * Asks the operator to confirm the move of a peer's exports to the peer of `--exports-to`.
  * @throws ShoalError `conflict` if that peer is about to stop too.
  */
 export async function confirmExportsTo(
@@ -50,7 +57,7 @@ export async function confirmExportsTo(
   to: { name: string; api: ApiClient },
   isDryRun: boolean,
   ask: Ask,
-): Promise<() => Promise<Move>> {
+): Promise<ConfirmedMove> {
   const { name, api } = to
   if (name !== from && (await api.call('peer.show', { params: { name } })).maintenance_until)
     throw new ShoalError('conflict', `${name} is in maintenance, and may be stopped at any time`, {

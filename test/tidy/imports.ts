@@ -54,6 +54,7 @@ const allowedImports: Record<string, readonly string[]> = {
     'services/cluster/tasks/task-view',
     'services/credentials',
     'services/remote-api/listener',
+    'services/tasks',
     'services/volume',
   ],
   'services/tie-breaker': [
@@ -73,6 +74,7 @@ const allowedImports: Record<string, readonly string[]> = {
     ...clusterState,
     'filesystems',
     'services/cluster',
+    'services/tasks',
     'services/volume',
     'ublk',
   ],

@@ -15,6 +15,7 @@ import {
   StoppingSchema,
 } from '../../services/cluster/membership/schemas.ts'
 import { toGrants } from '../../services/cluster/projects/grant-names.ts'
+import { StartedReplacementSchema } from '../../services/cluster/replacement/schemas.ts'
 import { PeerSchema } from '../../services/cluster/schemas.ts'
 import type { PeerView } from '../../services/cluster/views.ts'
 import { joinCountMax } from '../../state/documents/join-counts.ts'
@@ -34,6 +35,7 @@ import {
   RemovalQuery,
   Secret,
   Strict,
+  TakeExports,
   toRemovalOptions,
 } from './schemas.ts'
 
@@ -464,11 +466,14 @@ export const clusterRoutes = {
         force: Type.Optional(
           Type.Boolean({ description: 'start even if it is not safe to stop the peer' }),
         ),
+        take_exports: TakeExports,
       }),
       reply: PeerSchema,
     },
     ({ services, params, body }) =>
-      services.peers.maintenance(params.name, body.for_ms, body.force === true),
+      services.exports.moveWith(params.name, body.take_exports, () =>
+        services.peers.maintenance(params.name, body.for_ms, body.force === true),
+      ),
   ),
   'peer.ok_to_stop': define(
     {
@@ -522,10 +527,7 @@ export const clusterRoutes = {
       params: ByName,
       query: Type.Object({ dry_run: Type.Optional(Type.Boolean()) }),
       body: Type.Object({ successor: Name }),
-      reply: Type.Object({
-        task: Type.String({ description: 'the ID of the task' }),
-        effects: Type.Array(Type.String({ description: 'completes "This will ..."' })),
-      }),
+      reply: StartedReplacementSchema,
     },
     ({ services, params, query, body }) =>
       services.replacements.begin(params.name, body.successor, query.dry_run === true),

@@ -1,5 +1,6 @@
 // The API routes that preview and apply changes that move data. Both accept the same description of
 // a change and return the resulting placement plan.
+
 import { type Static, type TUnion, Type } from 'typebox'
 import { widthMax } from '../../common/erasure-code.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -21,6 +22,7 @@ import {
   OrNull,
   PgCount,
   Strict,
+  TakeExports,
 } from './schemas.ts'
 
 const Domain = Type.Enum(['disk', 'peer', 'rack', 'zone'])
@@ -240,6 +242,7 @@ export const placementRoutes = {
       body: Type.Object({
         change: Change,
         allow_short: Type.Optional(Type.Boolean()),
+        take_exports: TakeExports,
         bytes_per_second: Type.Optional(BytesPerSecond),
       }),
       reply: PlanSchema,
@@ -253,7 +256,11 @@ export const placementRoutes = {
         change.type === 'disk_set' || change.type === 'peer_domains' || change.type === 'policy_set'
       if (!isDrain && !isSetting) throw planOnlyError()
       const { allow_short: mayBeShort, bytes_per_second: bytesPerSecond } = body
-      return services.placement.change(change, { mayBeShort, bytesPerSecond })
+      const apply = () => services.placement.change(change, { mayBeShort, bytesPerSecond })
+      if (change.type === 'peer_state')
+        return services.exports.moveWith(change.peer, body.take_exports, apply)
+      if (body.take_exports) throw new ShoalError('bad_request', 'take_exports is only for a peer')
+      return apply()
     },
   ),
 }

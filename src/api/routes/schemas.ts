@@ -147,3 +147,12 @@ export {
 export const Enabled = Type.Optional(
   Type.Boolean({ description: 'false records it without a start' }),
 )
+
+/** The field of a request that takes a peer out of service. */
+export const TakeExports = Type.Optional(
+  Type.Array(Name, {
+    minItems: 1,
+    description:
+      "the peer that runs the request takes that peer's exports of these volumes over, in the same commit",
+  }),
+)

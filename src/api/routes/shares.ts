@@ -2,7 +2,6 @@
 // list and delete the latter together with the other exports.
 import { json } from 'node:stream/consumers'
 import { Type } from 'typebox'
-import { defaults } from '../../common/defaults.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { findFullDisk } from '../../common/health-codes.ts'
 import type { AskSessions } from '../../services/failover/operations/lifecycle.ts'
@@ -201,13 +200,13 @@ export const shareRoutes = {
       }),
       reply: ShareSchema,
     },
-    ({ services, body }) =>
-      services.shares.create(body, async size => {
-        const { name, policy, encrypt } = body
-        if ((policy ?? defaults.policyName) === defaults.policyName)
-          await services.policies.createDefault()
+    ({ services, body }) => {
+      const { name, policy, encrypt } = body
+      const createVolume = async (size: number) => {
         await services.volumes.create({ name, size, policy, encrypt, block_size: 4096 })
-      }),
+      }
+      return services.policies.withDefault(policy, () => services.shares.create(body, createVolume))
+    },
   ),
   'share.set': define(
     {

@@ -125,11 +125,8 @@ export const volumeRoutes = {
       }),
       reply: VolumeSchema,
     },
-    async ({ services, caller, body }) => {
-      if ((body.policy ?? defaults.policyName) === defaults.policyName)
-        await services.policies.createDefault()
-      return services.volumes.create(body, caller)
-    },
+    ({ services, caller, body }) =>
+      services.policies.withDefault(body.policy, () => services.volumes.create(body, caller)),
   ),
   'volume.set': define(
     {

@@ -193,8 +193,8 @@ export default class ExportCreate extends ShoalCommand {
       ? await confirmMove(from, api, flags['dry-run'] === true, (action, name) =>
           this.confirmDestructive(action, name, flags),
         )
-      : () => api.call('export.move', { body: { from, dry_run } })
-    const moved = await move()
+      : undefined
+    const moved = await (move?.run() ?? api.call('export.move', { body: { from, dry_run } }))
     const result = { ...moved, changed: !dry_run && moved.exports.length > 0 }
     this.print(flags.json, result, () => formatAddresses(moved))
     this.note(describeMove(moved, dry_run))

@@ -35,10 +35,16 @@ export default class PeerDrain extends ChangeCommand {
         flags['dry-run'],
         (action, name) => this.confirmDestructive(action, name, flags),
       ))
-    await this.change(change, flags, `peer ${args.peer} is draining`, async () => {
-      moved = move ? await move() : undefined
-      return { export_move: moved }
-    })
+    await this.change(
+      change,
+      flags,
+      `peer ${args.peer} is draining`,
+      async () => {
+        moved = move ? await move.run() : undefined
+        return { export_move: moved }
+      },
+      move || undefined,
+    )
     if (!moved) return
     this.note(describeMove(moved, flags['dry-run']))
     if (!flags.json) this.print(false, moved, () => formatAddresses(moved!))

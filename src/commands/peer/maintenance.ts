@@ -67,9 +67,9 @@ export default class PeerMaintenance extends ShoalCommand {
       ))
     if (flags.wait) await this.#awaitResync(api, args.peer)
     this.reportChange()
-    const body = { for_ms, force: flags.force }
-    const peer = await api.call('peer.maintenance', { params, body })
-    const moved = move ? await move() : undefined
+    const body = { for_ms, force: flags.force, take_exports: move ? move.volumes : undefined }
+    const peer = await (move ? move.to : api).call('peer.maintenance', { params, body })
+    const moved = move ? await move.run() : undefined
     if (moved) this.note(describeMove(moved))
     const mayStop = for_ms > 0 && !flags.force && peer.state !== 'down'
     const check = mayStop ? await api.call('peer.ok_to_stop', { params }) : null

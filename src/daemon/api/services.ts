@@ -150,7 +150,7 @@ export function buildServices(init: ServicesInit): Services {
   const transfer = transferServices(init, { volumes, snapshots, capacity, history: access.history })
   const members = memberServices(init)
   const disks = diskServices(init, diskHealth)
-  const parts = { ...disks, ...transfer, ...members, movement, placement, volumes }
+  const parts = { ...attachments, ...disks, ...transfer, ...members, movement, placement, volumes }
   const ofTasks = taskServices(init, parts)
   const scrubs = async () => (await readDiskReports(cluster, peer)).scrubs()
   const services: Services = {

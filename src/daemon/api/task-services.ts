@@ -5,6 +5,7 @@ import { systemRandom } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { DiskReplacements } from '../../services/cluster/replacement/disk-replacements.ts'
 import { diskReplacementTask } from '../../services/cluster/replacement/disk-task.ts'
+import { peerReplacementTask } from '../../services/cluster/replacement/peer-task.ts'
 import { joinTasks } from '../../services/cluster/tasks/join-tasks.ts'
 import { layerTasks } from '../../services/cluster/tasks/layer-tasks.ts'
 import type { Movement } from '../../services/cluster/tasks/movement.ts'
@@ -25,7 +26,14 @@ import type { ServicesInit } from './services.ts'
 /** The services that the steps of tasks call. */
 type Parts = Pick<
   Services,
-  'disks' | 'placement' | 'volumes' | 'transfers' | 'sites' | 'replacements' | 'movement'
+  | 'disks'
+  | 'placement'
+  | 'volumes'
+  | 'transfers'
+  | 'sites'
+  | 'replacements'
+  | 'movement'
+  | 'peerTrials'
 >
 
 /** Creates the services of tasks. It performs no I/O. */
@@ -44,7 +52,12 @@ export function taskServices(init: ServicesInit, parts: Parts) {
     workspaces: new Workspaces(paths.importDir),
     socketPath: paths.nbdSocket,
   }
-  const kinds = [diskReplacementTask(forDisks), importTask(forImports)] as unknown as TaskKind[]
+  const kinds = [
+    diskReplacementTask(forDisks),
+    peerReplacementTask(parts.replacements),
+    importTask(forImports),
+    parts.peerTrials.kind,
+  ] as unknown as TaskKind[]
   const recorded = new RecordedTasks(cluster, kinds)
   const controlled = { ...parts, protection: sites.tasks, recorded }
   const list = () => allTasks(cluster, peer, controlled)

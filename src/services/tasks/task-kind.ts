@@ -1,6 +1,7 @@
 // Defines a kind of task: a list of steps, with the undo beside each step (docs/internals/tasks.md).
 // `TaskRunner` runs the steps, and src/daemon/api/task-services.ts lists the kinds.
 
+import { ShoalError } from '../../common/errors.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { Write } from '../../data/transaction.ts'
 import type { TaskError, TaskProgress } from '../../state/documents/tasks.ts'
@@ -66,4 +67,11 @@ export interface RunningTask<Data> {
    * undone. Otherwise the step is complete when `run` returns.
    */
   complete: (state: ClusterState, changes?: Partial<Data>) => Write[]
+}
+
+/** Thrown by a step whose work another command has abandoned. The task then ends as `cancelled`. */
+export class CancelledElsewhere extends ShoalError {
+  constructor() {
+    super('conflict', 'another command has cancelled it')
+  }
 }

@@ -13,13 +13,14 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { Decide, Write } from '../../data/transaction.ts'
 import {
+  type Ending,
   type TaskProgress,
   type TaskRecord,
   taskOutcomes,
   taskRecords,
   toTaskError,
 } from '../../state/documents/tasks.ts'
-import type { RunningTask, TaskKind } from './task-kind.ts'
+import { CancelledElsewhere, type RunningTask, type TaskKind } from './task-kind.ts'
 import {
   afterStep,
   expiredOutcomes,
@@ -181,7 +182,9 @@ export class TaskRunner {
     this.#log?.warn({ task: record.id, ...(code === 'internal' && { err: thrown }) }, message)
     const error = toTaskError(converted)
     const isRepeated = record.ending || isOutage(converted) || data?.repeat_advised
-    const changes = isRepeated ? { error } : { ending: { state: 'failed', error } as const }
+    const ending: Ending =
+      thrown instanceof CancelledElsewhere ? { state: 'cancelled' } : { state: 'failed', error }
+    const changes = isRepeated ? { error } : { ending }
     try {
       await cluster.change(state => rewrite(state, record, changes))
       return isRepeated ? converted : undefined

@@ -11,6 +11,7 @@ import { isSnapshotName } from '../../common/names.ts'
 import { refuseUnfinishedImport } from '../../common/unfinished-imports.ts'
 import { noteChange } from '../../data/change-watch.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { Command } from '../../data/command.ts'
 import type { CreatedExport, CreateExportParams, TlsExportParams } from '../../data/protocol.ts'
 import {
   type ClusterState,
@@ -184,15 +185,7 @@ export class Exports {
   async move(
     request: MoveRequest,
   ): Promise<{ exports: ExportView[]; skipped: MovePlan['skipped'] }> {
-    const before = await this.#cluster.state()
-    const id = this.#init.selfId()!
-    refuseIfPeerRemoved(before, id)
-    const own = { ...before, exports: before.exports.filter(one => one.peer === id) }
-    const { volumes, skipped, commands } = planMove(before, request, {
-      id,
-      socketFor: (volume, kind) => this.#socketFor(own, volume, { kind }),
-      commonSocket: this.#init.socketPath,
-    })
+    const { volumes, skipped, commands } = this.#planMove(await this.#cluster.state(), request)
     const ids = new Set(volumes.map(one => one.id))
     if (!request.dry_run) {
       await this.#cluster.change(commands).catch(thrown => {
@@ -214,6 +207,39 @@ export class Exports {
       exports: state.exports.filter(one => ids.has(one.volume)).map(one => exportView(state, one)),
       skipped,
     }
+  }
+
+  /**
+   * Runs `work`, which changes the peer `from`, and takes the exports of its `volumes` over in the
+   * same commit. Throws like `move`.
+   */
+  async moveWith<T>(
+    from: string,
+    volumes: string[] | undefined,
+    work: () => Promise<T>,
+  ): Promise<T> {
+    if (volumes === undefined) return work()
+    const request = { from, volumes, takeover: true }
+    const plan = (state: ClusterState) => this.#planMove(state, request)
+    const writes = (state: ClusterState): Command => ({
+      type: 'batch',
+      commands: plan(state).commands,
+    })
+    const result = await this.#cluster.provided(plan, work, { writes })
+    // This waits until the exports are served, and moves them if `work` had nothing to commit.
+    await this.move(request)
+    return result
+  }
+
+  #planMove(state: ClusterState, request: MoveRequest): MovePlan {
+    const id = this.#init.selfId()!
+    refuseIfPeerRemoved(state, id)
+    const own = { ...state, exports: state.exports.filter(one => one.peer === id) }
+    return planMove(state, request, {
+      id,
+      socketFor: (volume, kind) => this.#socketFor(own, volume, { kind }),
+      commonSocket: this.#init.socketPath,
+    })
   }
 
   /**

@@ -30,7 +30,8 @@ const adminOnly = [
 /** What a token of a project may use that names no volume. */
 const unnamed = `token.whoami sign_in.end version.show peer.list peer.show policy.list policy.show
   capacity.show project.show export.show device.show
-  project.list volume.list volume.list_deleted task.list task.show task.cancel device.list export.list
+  project.list volume.list volume.list_deleted task.list task.show task.cancel
+  device.list export.list
   event.list history.list backup.status transfer.hold transfer.end channel.wait
   host.list named_schedule.list apply.lock apply.unlock identity.list`.split(/\s+/)
 

@@ -122,6 +122,26 @@ for (const is_confirmed of [false, true]) {
   })
 }
 
+test('a first volume that is refused leaves no default policy', async () => {
+  await fixture.api.call('policy.delete', { params: { name: 'default' } })
+  await failure(create({ size: 1000 }), 'bad_request')
+  assert.equal(await fixture.api.call('policy.list'), [])
+})
+
+test('a peer is not drained if its exports cannot move', async () => {
+  await create()
+  const change = { type: 'peer_state', peer: 'p2', state: 'draining' } as const
+  const take_exports = ['db']
+  await failure(
+    fixture.api.call('placement.change', { body: { change, take_exports } }),
+    'conflict',
+  )
+  const input = { params: { name: 'p2' }, body: { for_ms: 60_000, force: true, take_exports } }
+  await failure(fixture.api.call('peer.maintenance', input), 'conflict')
+  const { state, maintenance_until_ms } = (await fixture.cluster.state(0)).peers[1]!
+  assert.equal([state, maintenance_until_ms || 0], ['in', 0])
+})
+
 test('if_absent accepts equal settings, and changes no volume that exists', async () => {
   answerReservations(0)
   const { settings } = await create({ snapshot_space_max: '1G' })

@@ -99,18 +99,20 @@ test('a share moves only to a standby, and is disabled only by force if clients 
   }
 })
 
-test('a move fails if the share returns to its former peer', async () => {
+test('a move fails if the share returns to its former peer, and takes the other changes back', async () => {
   const { assign, service, report, set, close } = await startShare([2, 3])
   try {
     await report(2, 'serving')
     await report(3, 'standby')
-    const failure = set({ serve_on: 'p3' }).catch(error => error)
+    const before = (await service()).settings
+    const failure = set({ serve_on: 'p3', networks: ['10.0.7.0/24'] }).catch(error => error)
     await until('the assignment', async () => (await service()).owner === 3)
     await report(3, 'failed', 'the mount has failed')
     await assign(2)
     await report(2, 'serving')
     const { message, why } = await failure
     assert.equal([message, why], ['share docs failed to move to p3', 'the mount has failed'])
+    assert.equal((await service()).settings, before)
   } finally {
     await close()
   }

@@ -9,7 +9,7 @@ import type { ClusterPort } from '../../../src/data/cluster-port.ts'
 import { Archive } from '../../../src/services/protection/backups/archive.ts'
 import { DirectoryBucket } from '../../../src/services/protection/backups/bucket.ts'
 import type { Doubt, Entry } from '../../../src/services/protection/backups/catalog.ts'
-import { FindingLog } from '../../../src/services/protection/backups/findings.ts'
+import { forgetTarget } from '../../../src/services/protection/backups/findings.ts'
 import { backupFindings } from '../../../src/services/protection/backups/health.ts'
 import type { Manifest } from '../../../src/services/protection/backups/layout.ts'
 import { checkReuse } from '../../../src/services/protection/backups/reused-names.ts'
@@ -76,7 +76,7 @@ test('a name is reported once, and stays in the status until a rollback', async 
 test('the record ends with its target', async () => {
   const { cluster, backUp, reports } = await upgraded()
   await backUp()
-  await new FindingLog(cluster, 't').forget()
+  await cluster.change(state => forgetTarget(state, 't'))
   assert.equal(reports(), [1, 0])
 })
 

@@ -125,6 +125,20 @@ export class Policies {
     })
   }
 
+  /**
+   * Runs `work`, which creates a volume with the policy `wanted`, or with the default one. If this has to
+   * create the default policy first and `work` then fails, it deletes that policy again.
+   */
+  async withDefault<T>(wanted: string | null, work: () => Promise<T>): Promise<T> {
+    const isDefault = (wanted ?? defaults.policyName) === defaults.policyName
+    const created = isDefault ? await this.createDefault() : null
+    return work().catch(async thrown => {
+      // Another request may have begun to use it.
+      if (created) await this.delete(created.name).catch(() => undefined)
+      throw thrown
+    })
+  }
+
   async #create(
     state: ClusterState,
     wanted: NewPolicy,

@@ -1,23 +1,29 @@
 // Implements `shoal peer replace`. A request records the replacement in a document, and the leader then
 // takes the steps of plan.ts until the old peer is gone, so the task survives any restart.
+
+import type { Static } from 'typebox'
 import { ShoalError } from '../../../common/errors.ts'
 import type { Loop, Loops } from '../../../common/loop.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type Command, updatePeer } from '../../../data/command.ts'
 import { withDocument } from '../../../data/documents.ts'
+import { isUpgraded } from '../../../data/level.ts'
 import type { ClusterState, PeerRecord } from '../../../data/state.ts'
+import type { Decision } from '../../../data/transaction.ts'
 import { recordDrain } from '../../../state/documents/drains.ts'
 import {
   type Replacement,
   replacements,
   replacementTaskId,
 } from '../../../state/documents/replacements.ts'
+import { newTaskId, startTask, tasksOfKind } from '../../../state/documents/tasks.ts'
 import { type Workload, workloadsOf, workloadWrite } from '../../../state/exports/workloads.ts'
 import { countReplicas } from '../../../state/holdings.ts'
 import { explainLock } from '../../../state/locks.ts'
 import { findPeer, type Peers } from '../membership/peers.ts'
 import { undoGrowth } from '../policies/default-policy.ts'
 import { awaitRoom, progressOf, serversToMove, volumesToMove } from './plan.ts'
+import type { StartedReplacementSchema } from './schemas.ts'
 
 const passMs = 1_000
 /**
@@ -25,10 +31,12 @@ const passMs = 1_000
  */
 const stateAgeMsMax = 60_000
 
-/** The result of a request. Each of the `effects` completes the sentence "This will ...". */
-export interface StartedReplacement {
-  task: string
-  effects: string[]
+/** The result of a request. */
+type StartedReplacement = Static<typeof StartedReplacementSchema>
+
+/** The data of the task's record: the ID of the old peer. */
+export interface PeerReplacement {
+  old: number
 }
 
 /** The service that starts, advances and cancels the replacements of peers. */
@@ -50,12 +58,31 @@ export class Replacements {
   async begin(name: string, successor: string, isDryRun: boolean): Promise<StartedReplacement> {
     const why = 'a lock protects the replicas that the default policy has gained'
     const explain = explainLock(await this.#cluster.state(), why)
-    const start = (state: ClusterState) => {
+    const start = (state: ClusterState): Decision<StartedReplacement> => {
       const { effects, commands } = planStart(state, name, successor)
-      return {
-        writes: isDryRun ? [] : commands,
-        reply: () => ({ task: replacementTaskId(name), effects }),
+      const [task, old] = [replacementTaskId(name), findPeer(state, name).id]
+      const reply = (task_id: string | null) => () => ({ task, task_id, effects })
+      if (isDryRun || !isUpgraded(state))
+        return { writes: isDryRun ? [] : commands, reply: reply(null) }
+      const running = tasksOfKind<PeerReplacement>(state, 'replace').find(
+        one => one.data.old === old,
+      )
+      if (running?.ending) {
+        throw new ShoalError('busy', `the last replacement of ${name} is still being cancelled`, {
+          next: 'retry in a few seconds',
+        })
       }
+      if (running) return { writes: commands, reply: reply(running.id) }
+      const id = newTaskId(task)
+      const title = `the replacement of ${name}`
+      const record = {
+        id,
+        kind: 'replace',
+        title,
+        data: { old },
+        peer: findPeer(state, successor).id,
+      }
+      return { writes: [...commands, startTask(state, record)], reply: reply(id) }
     }
     return this.#cluster.change(start).catch(explain)
   }
@@ -65,25 +92,48 @@ export class Replacements {
    * @throws ShoalError `refused` once the old peer is being removed, also from that function.
    */
   async planCancellation(id: string) {
-    const find = (state: ClusterState) => {
-      const old = state.peers.find(peer => replacementTaskId(peer.name) === id)
-      if (old && old.state !== 'out') return old
-      throw new ShoalError('refused', `${id} can no longer be cancelled`, {
+    const state = await this.#cluster.state()
+    const old = state.peers.find(peer => replacementTaskId(peer.name) === id)?.id ?? 0
+    const run = () =>
+      this.#cluster.provided(
+        now => this.effectOfCancellation(now, old),
+        () => this.abandon(old),
+      )
+    return { effect: this.effectOfCancellation(state, old), run }
+  }
+
+  /**
+   * Returns what remains if the replacement of the peer with the ID `old` is cancelled.
+   * @throws ShoalError `refused` once that peer is being removed.
+   */
+  effectOfCancellation(state: ClusterState, old: number): string {
+    const peer = state.peers.find(one => one.id === old)
+    if (!peer || peer.state === 'out') {
+      throw new ShoalError('refused', 'the replacement can no longer be cancelled', {
         why: 'the old peer is empty, and is being removed',
         next: 'to use that machine again, run there: shoal cluster leave, then shoal cluster join',
       })
     }
-    const { name, state: before } = find(await this.#cluster.state())
-    const run = () =>
-      this.#cluster.change(state => {
-        const old = find(state)
-        const undrain = old.state === 'draining' ? [updatePeer(old.id, { state: 'in' })] : []
-        const forget = recordDrain(state, { kind: 'peer', id: old.id }, false)
-        return [write(state, old.id, undefined), ...undrain, ...forget]
-      })
     const data =
-      before === 'down' ? 'a rebuild that has begun continues' : 'its share of the data moves back'
-    return { effect: `both peers stay members, ${name} is not removed, and ${data}`, run }
+      peer.state === 'down'
+        ? 'a rebuild that has begun continues'
+        : 'its share of the data moves back'
+    return `both peers stay members, ${peer.name} is not removed, and ${data}`
+  }
+
+  /** Ends the replacement of the peer with the ID `old`, if it runs, and the drain of that peer. */
+  async abandon(old: number): Promise<void> {
+    await this.#cluster.change(state => {
+      const peer = state.peers.find(one => one.id === old)
+      if (!peer || !replacements.get(state, `${old}`)) return []
+      const undrain = peer.state === 'draining' ? [updatePeer(old, { state: 'in' })] : []
+      const forget = recordDrain(state, { kind: 'peer', id: old }, false)
+      return [write(state, old, undefined), ...undrain, ...forget]
+    })
+  }
+
+  async isMember(peer: number): Promise<boolean> {
+    return (await this.#cluster.state()).peers.some(one => one.id === peer)
   }
 
   /** Starts the loop that advances the replacements while this peer leads. */
@@ -96,6 +146,8 @@ export class Replacements {
     const state = await this.#cluster.state(stateAgeMsMax)
     if (!state.is_leader || state.unreported) return
     for (const replacement of replacements.all(state).values()) {
+      // Its task is about to end it.
+      if (isBeingCancelled(state, replacement.old)) continue
       const progress = progressOf(state, replacement)
       const guard = write(state, replacement.old, replacement)
       const [inherited] = inheritedWorkloads(state, replacement.old, replacement.successor)
@@ -113,6 +165,12 @@ export class Replacements {
         ])
     }
   }
+}
+
+function isBeingCancelled(state: ClusterState, old: number): boolean {
+  return tasksOfKind<PeerReplacement>(state, 'replace').some(
+    one => one.data.old === old && one.ending,
+  )
 }
 
 function write(state: ClusterState, old: number, value: Replacement | undefined): Command {

@@ -1,8 +1,9 @@
 // The operations that all floating services have in common. Each changes the cluster state, and then
 // waits for the reports of the candidates (docs/internals/failover.md).
 
+import { isDeepStrictEqual } from 'node:util'
 import { sleep } from '../../../common/clock.ts'
-import { type ErrorCode, ShoalError } from '../../../common/errors.ts'
+import { ShoalError } from '../../../common/errors.ts'
 import { parseHostPort } from '../../../common/host-port.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { Command } from '../../../data/command.ts'
@@ -12,6 +13,7 @@ import {
   type PeerRecord,
   peerName,
 } from '../../../data/state.ts'
+import type { Write } from '../../../data/transaction.ts'
 import { markAwaited, retireAddress } from '../../../state/exports/awaited-addresses.ts'
 import { networkViews } from '../../../state/exports/client-networks.ts'
 import { holdName } from '../../../state/exports/held-names.ts'
@@ -42,12 +44,12 @@ import { fenceWaitMs, isLeaving, stopLimitMs } from '../plan.ts'
 import { probeSource } from '../servers/file-server.ts'
 import { socketsOn } from '../sockets.ts'
 import { fileServers } from '../workloads/share-host.ts'
+import { type Acceptance, PeerTrials } from './peer-trials.ts'
 import type { Sessions } from './view.ts'
 
 /** The limit of the cluster state. */
 const candidatesMax = 8
 const defaultCandidateCount = 3
-const refusalCodes: ErrorCode[] = ['unsupported', 'conflict', 'not_found', 'usage']
 
 /** A service, and the state that has it. */
 export interface Found<S extends Service = NvmeExport> {
@@ -89,14 +91,16 @@ export function possibleCandidates(state: ClusterState): PeerRecord[] {
   return peers.slice(0, candidatesMax)
 }
 
-/** Creates, changes and deletes services. It has no state of its own. */
+/** Creates, changes and deletes services. */
 export class Lifecycle {
   readonly cluster: ClusterPort
+  readonly trials: PeerTrials
   readonly #selfId: () => number | null
   readonly #holdMs: number
 
   constructor(cluster: ClusterPort, selfId: () => number | null, holdMs: number) {
     this.cluster = cluster
+    this.trials = new PeerTrials(cluster, selfId)
     this.#selfId = selfId
     this.#holdMs = holdMs
   }
@@ -153,12 +157,13 @@ export class Lifecycle {
     ])
   }
 
-  async #revise(volume: number, decide: (found: Found<Service>) => Promise<Command[]>) {
+  async #revise(volume: number, decide: (found: Found<Service>) => Promise<Write[]>) {
     await this.cluster.change(async () => decide(await this.#current(volume)))
   }
 
   /**
-   * Applies a change, and returns once the result is served.
+   * Applies a change, and returns once the result is served. It is taken back if the move that it
+   * asks for fails.
    * @throws ShoalError `busy` if clients would be cut off; `conflict`; `unsupported`; `timeout`.
    */
   async change<S extends Service>(
@@ -179,20 +184,48 @@ export class Lifecycle {
     const protocol = adjust(found)
     const kept = all.filter(one => !removed.includes(one.peer))
     if (change.serve_on !== null) refuseAsOwner(found, change, kept, await this.cluster.nowMs())
-    const apply = () =>
-      this.update<S>(volume, current => {
-        const is_enabled = change.enabled ?? current.service.settings.is_enabled
-        return {
+    let before: Settings = service.settings
+    let applied = before
+    const apply = (accept: Acceptance = () => []) =>
+      this.#revise(volume, async current => {
+        before = current.service.settings
+        const is_enabled = change.enabled ?? before.is_enabled
+        const isSame = current.service.revision === service.revision
+        applied = {
           candidates: remainingCandidates(current, removed, is_enabled && !change.force),
           is_enabled,
-          protocol: current.service.revision === service.revision ? protocol : adjust(current),
+          protocol: isSame ? protocol : adjust(current as Found<S>),
         }
+        return [updateCommand(current.state, current.service, applied), ...accept(current.state)]
       })
     const added = all.slice(service.settings.candidates.length)
-    await (added.length > 0 ? this.#tryOut(volume, added, apply) : apply())
-    const settled =
-      change.serve_on === null ? this.settle(volume) : this.move(volume, change.serve_on)
-    return (await settled) as Found<S>
+    const peers = added.map(one => one.peer)
+    if (added.length === 0) await apply()
+    else {
+      await this.trials.run(volume, added, async accept => {
+        await this.#ableAmong(volume, peers, false)
+        await apply(accept)
+      })
+    }
+    if (change.serve_on === null) return (await this.settle(volume)) as Found<S>
+    const moved = await this.move(volume, change.serve_on).catch(async thrown => {
+      // After a timeout, the service is still starting.
+      if (!(thrown instanceof ShoalError && thrown.code === 'conflict')) throw thrown
+      const candidates = before.candidates.filter(one => !peers.includes(one.peer))
+      await this.#revert(volume, applied, { ...before, candidates })
+      throw thrown
+    })
+    return moved as Found<S>
+  }
+
+  /** Gives a service its `earlier` settings, unless another request has replaced the `applied` ones. */
+  #revert(volume: number, applied: Settings, earlier: Settings): Promise<unknown> {
+    const asStored = (settings: Settings) => JSON.parse(JSON.stringify(settings))
+    return this.#revise(volume, async ({ state, service }) =>
+      isDeepStrictEqual(asStored(service.settings), asStored(applied))
+        ? [updateCommand(state, service, earlier)]
+        : [],
+    )
   }
 
   /**
@@ -231,26 +264,6 @@ export class Lifecycle {
         next: `check shoal status, and: ${serviceCommand(state, service, 'show')}`,
       },
     )
-  }
-
-  /** Adds candidates, and calls `apply`. It takes them back if one is unfit, or `apply` is refused. */
-  async #tryOut(volume: number, added: Candidate[], apply: () => Promise<void>): Promise<void> {
-    const peers = added.map(one => one.peer)
-    const setAdded = (wanted: Candidate[]) =>
-      this.update(volume, ({ service: { settings } }) => {
-        const others = settings.candidates.filter(one => !peers.includes(one.peer))
-        return { ...settings, candidates: [...others, ...wanted] }
-      })
-    await setAdded(added)
-    try {
-      await this.#ableAmong(volume, peers, false)
-      await apply()
-    } catch (thrown) {
-      // After any other error of `apply`, the former candidates may have been removed.
-      const isRefused = thrown instanceof ShoalError && refusalCodes.includes(thrown.code)
-      if (isRefused) await setAdded([])
-      throw thrown
-    }
   }
 
   async #assignment({ state, service }: Found<Service>, name: string): Promise<Command[]> {

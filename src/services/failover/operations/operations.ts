@@ -1,8 +1,10 @@
 // The operations on shares, NVMe exports and workloads that the API offers, bound to the cluster.
+
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { holdTimeMs } from '../plan.ts'
 import { Lifecycle } from './lifecycle.ts'
 import { NvmeExports } from './nvme-exports.ts'
+import type { PeerTrials } from './peer-trials.ts'
 import { Shares } from './shares.ts'
 import { Workloads } from './workloads.ts'
 
@@ -11,6 +13,7 @@ export interface FloatingOperations {
   shares: Shares
   nvme: NvmeExports
   workloads: Workloads
+  peerTrials: PeerTrials
   /** Lists the clients of a volume's service that are connected to this peer. */
   localSessions: (volume: string) => Promise<string[]>
 }
@@ -26,6 +29,7 @@ export function floatingOperations(
     shares: new Shares(lifecycle),
     nvme: new NvmeExports(lifecycle),
     workloads: new Workloads(lifecycle),
+    peerTrials: lifecycle.trials,
     localSessions: volume => lifecycle.localSessions(volume),
   }
 }

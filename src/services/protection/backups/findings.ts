@@ -3,6 +3,8 @@
 
 import type { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
+import type { DocumentWrite } from '../../../data/command.ts'
+import type { ClusterState } from '../../../data/state.ts'
 import {
   backupPins,
   formerChains,
@@ -74,8 +76,9 @@ export class FindingLog implements Reporter {
   }
 
   /**
-   * Drops the objects that are gone or can be read again, and the backups of `volume` that its newest manifest
-   * does not miss. A periodic verification names no volume, so a loss stays until the operator has reacted.
+   * Drops the objects that are gone or can be read again, and the backups of `volume` that its
+   * newest manifest does not miss. A periodic verification names no volume, so a loss stays until
+   * the operator has reacted.
    */
   async recheck(archive: Archive, volume: string | null): Promise<void> {
     if (volume !== null) await recheckReuse(this.#cluster, archive, volume)
@@ -120,20 +123,6 @@ export class FindingLog implements Reporter {
     return [...new Set([...own, ...lost].map(one => fullName(this.#target, one)))]
   }
 
-  /** Deletes the documents of a target that has been removed. */
-  async forget(): Promise<void> {
-    await this.#cluster.change(state => [
-      targetFindings.write(state, this.#target, undefined),
-      keptVersions.write(state, this.#target, undefined),
-      upkeeps.write(state, this.#target, undefined),
-      ...[backupPins, reusedNames, formerChains].flatMap(collection =>
-        [...collection.all(state).keys()]
-          .filter(name => name.startsWith(`${this.#target}/`))
-          .map(name => collection.write(state, name, undefined)),
-      ),
-    ])
-  }
-
   /**
    * Records problems that were found in the target. A failure to record them is ignored: the next
    * reader finds the same, and this one may be restoring a volume.
@@ -176,4 +165,21 @@ export class FindingLog implements Reporter {
 function union<T>(known: T[], found: T[]): T[] {
   const all = [...known, ...found.slice(0, 2 * recordsMax)]
   return [...new Map(all.map(one => [JSON.stringify(one), one])).values()].slice(0, recordsMax)
+}
+
+/**
+ * Returns the writes that delete what is on record about a target, which is removed or gets another
+ * place.
+ */
+export function forgetTarget(state: ClusterState, target: string): DocumentWrite[] {
+  return [
+    targetFindings.write(state, target, undefined),
+    keptVersions.write(state, target, undefined),
+    upkeeps.write(state, target, undefined),
+    ...[backupPins, reusedNames, formerChains].flatMap(collection =>
+      [...collection.all(state).keys()]
+        .filter(name => name.startsWith(`${target}/`))
+        .map(name => collection.write(state, name, undefined)),
+    ),
+  ]
 }

@@ -39,14 +39,15 @@ export async function recheckReuse(
   await cluster.change(reusedNames.edit(where, () => undefined))
 }
 
-/** Checks in a target's new place the names that were on record in the state `before` its move. */
-export async function checkReuseAfterMove(
-  cluster: ClusterPort,
+/** Returns the records of `state` that also hold for `archive`, which is the new place of its target. */
+export async function reusedAfterMove(
+  state: ClusterState,
   archive: Archive,
-  before: ClusterState,
-): Promise<void> {
-  for (const [where, id] of reusedNames.all(before)) {
+): Promise<Map<string, number>> {
+  const kept = new Map<string, number>()
+  for (const [where, id] of reusedNames.all(state)) {
     const [target, name] = where.split('/')
-    if (target === archive.name) await checkReuse(cluster, archive, { id, name: name! })
+    if (target === archive.name && displacedIn(await archive.backups(name!))) kept.set(where, id)
   }
+  return kept
 }

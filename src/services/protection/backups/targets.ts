@@ -13,18 +13,12 @@ import {
   type BackupPlace,
   type BackupTargetRecord,
   type ClusterState,
-  isActive,
   isEncrypted,
 } from '../../../data/state.ts'
 import { backupJobs, hasWork } from '../../../state/backup-queue.ts'
-import { exportsFrom } from '../../../state/documents/backup-exports.ts'
 import { upkeeps } from '../../../state/documents/backup-records.ts'
 import { lockInForceMs } from '../../../state/schedules/obligations.ts'
-import {
-  allSchedules,
-  backupSchedulesIn,
-  scheduleProgress,
-} from '../../../state/schedules/records.ts'
+import { allSchedules } from '../../../state/schedules/records.ts'
 import { endpointOf, urlOf, volumeById } from '../../../state/sites.ts'
 import { checkCertificates } from '../../credentials/certificates.ts'
 import { refuseLongLock } from '../../volume/snapshots/guards.ts'
@@ -33,14 +27,12 @@ import { parseAgeKey } from './age-key.ts'
 import { Archive } from './archive.ts'
 import { type Bucket, DirectoryBucket } from './bucket.ts'
 import { markDefault, startDefaultVerification } from './default-verification.ts'
-import { exportedError } from './deletion-guards.ts'
-import { FindingLog } from './findings.ts'
-import { type BackupId, fullName } from './layout.ts'
+import { FindingLog, forgetTarget } from './findings.ts'
 import { ManifestCache } from './manifest-cache.ts'
 import { MountedDirectory } from './mounted-directory.ts'
-import { checkReuseAfterMove } from './reused-names.ts'
 import type { S3Access, S3Bucket } from './s3.ts'
 import type { TargetSchema } from './schemas.ts'
+import { planConsequences } from './target-changes.ts'
 import {
   copiesOf,
   type KeyCopies,
@@ -125,20 +117,13 @@ export class Targets {
     if (bucket instanceof LockedBucket) await bucket.prove()
     const archive = new Archive(name, bucket, keyOf(own))
     await checkContent(archive, wanted)
-    const isSame = replaced && urlOf(replaced.place) === urlOf(place)
-    const hasMoved = replaced && !(isSame && endpointOf(replaced.place) === endpointOf(place))
-    const moved = hasMoved ? await archive.manifests.names('manifests/') : null
-    if (moved) refuseLeavingExports(state, name, moved)
-    await cluster.provided(check, () =>
-      this.secrets.store(own, (sealed, copies) =>
-        this.#save({ ...target, sealed }, copies, wanted, keptAs),
-      ),
-    )
-    if (replaced) await this.#reportShorterLock(replaced, target)
-    // The findings on record are about another place, or about an earlier target of this name.
-    if (!isSame) await new FindingLog(cluster, name).forget()
-    if (moved) await this.#replaceLeftBackups(name, moved)
-    if (moved) await checkReuseAfterMove(cluster, archive, state)
+    const consequences = await planConsequences(state, archive, target)
+    const save = (sealed: string, copies: KeyCopies | undefined) =>
+      cluster.change(now => [
+        ...recordWrites(now, { ...target, sealed }, copies, wanted, keptAs),
+        ...consequences(now),
+      ])
+    await cluster.provided(check, () => this.secrets.store(own, save))
     return targetView(await cluster.state(), target)
   }
 
@@ -170,74 +155,6 @@ export class Targets {
     return { ...(await this.add(wanted, earlier)), earlier }
   }
 
-  /** Stores the record of a target. A new one gets the default verification, unless it shows a past time. */
-  #save(
-    target: BackupTargetRecord,
-    copies: KeyCopies | undefined,
-    { encrypt }: KeyChoice,
-    keptAs?: string,
-  ): Promise<unknown> {
-    const { name, as_of_ms } = target
-    return this.#context.cluster.change(state => {
-      const isNew = state.sites.targets.every(one => one.name !== name)
-      const verification = isNew && as_of_ms === null ? startDefaultVerification(state, name) : []
-      const isChosen = isNew || target.is_encrypted || encrypt === false
-      const choice = isChosen ? [markDeclined(state, name, encrypt === false)] : []
-      const kept = keptAs === undefined ? [] : keepAs(state, name, keptAs)
-      return [
-        { type: 'set_backup_target', target },
-        storeCopies(state, name, copies),
-        ...verification,
-        ...choice,
-        ...kept,
-      ]
-    })
-  }
-
-  /**
-   * Makes the schedules back up at once after a target has moved to a place that has only the backups
-   * `found`. A job forgets its last backup if that was left behind.
-   */
-  async #replaceLeftBackups(target: string, found: readonly BackupId[]): Promise<void> {
-    const { cluster } = this.#context
-    const state = await cluster.state()
-    const names = new Set(found.map(one => one.snapshot))
-    const schedulesOf = backupSchedulesIn(state)
-    // A running backup starts again in the new place by itself.
-    const jobs = state.sites.backups
-      .filter(job => job.target === target && !job.current && job.base && !names.has(job.base.name))
-      .filter(job => isActive(volumeById(state, job.volume)) && schedulesOf(job).length > 0)
-    if (jobs.length === 0) return
-    for (const { volume } of jobs)
-      await cluster.change({ type: 'change_backup', volume, target, change: { step: 'release' } })
-    for (const { name, group } of new Set(jobs.flatMap(schedulesOf)))
-      if (group) await cluster.change(scheduleProgress.edit(name, () => undefined))
-    await cluster.change({
-      type: 'record_event',
-      severity: 'warn',
-      code: 'backup_missing',
-      subject: `backup target ${target}`,
-      message: `backup target ${target} has moved without its newest backups, so full ones are taken`,
-    })
-  }
-
-  async #reportShorterLock(
-    old: BackupTargetRecord,
-    { name, lock_ms }: BackupTargetRecord,
-  ): Promise<void> {
-    if (!old.lock_ms || (lock_ms ?? 0) >= old.lock_ms) return
-    const now = lock_ms
-      ? `now for ${formatInterval(lock_ms)}`
-      : 'now its locks are no longer extended'
-    await this.#context.cluster.change({
-      type: 'record_event',
-      severity: 'warn',
-      code: 'backup_lock_reduced',
-      subject: `backup target ${name}`,
-      message: `backup target ${name} was immutable for ${formatInterval(old.lock_ms)}, and ${now}`,
-    })
-  }
-
   async list(): Promise<TargetView[]> {
     const state = await this.#context.cluster.state()
     return state.sites.targets.map(one => targetView(state, one))
@@ -252,10 +169,10 @@ export class Targets {
         markDefault(state, name, false),
         markDeclined(state, name, false),
         storeCopies(state, name),
+        ...forgetTarget(state, name),
       ]
     })
     this.#buckets.delete(name)
-    await new FindingLog(this.#context.cluster, name).forget()
   }
 
   /**
@@ -281,6 +198,32 @@ export class Targets {
     await archive.marker.check(place.type === 's3')
     return archive
   }
+}
+
+/**
+ * Returns the writes that store a target. A new one gets the default verification, unless it shows
+ * a past time.
+ */
+function recordWrites(
+  state: ClusterState,
+  target: BackupTargetRecord,
+  copies: KeyCopies | undefined,
+  { encrypt }: KeyChoice,
+  keptAs?: string,
+): Command[] {
+  const { name, as_of_ms } = target
+  const isNew = state.sites.targets.every(one => one.name !== name)
+  const verification = isNew && as_of_ms === null ? startDefaultVerification(state, name) : []
+  const isChosen = isNew || target.is_encrypted || encrypt === false
+  const choice = isChosen ? [markDeclined(state, name, encrypt === false)] : []
+  const kept = keptAs === undefined ? [] : keepAs(state, name, keptAs)
+  return [
+    { type: 'set_backup_target', target },
+    storeCopies(state, name, copies),
+    ...verification,
+    ...choice,
+    ...kept,
+  ]
 }
 
 /** @throws ShoalError `not_found`; `refused` if the target has a key. */
@@ -363,18 +306,6 @@ async function checkContent(archive: Archive, { url, as_of }: NewTarget): Promis
   throw new ShoalError('not_found', `${url} had no backups at ${as_of}`, {
     next: 'choose another time; only a bucket with versioning or object lock keeps deleted objects',
   })
-}
-
-/** @throws ShoalError `busy` unless the new place of a target has every backup that is exported from it. */
-function refuseLeavingExports(
-  state: ClusterState,
-  target: string,
-  found: readonly BackupId[],
-): void {
-  const names = new Set(found.map(one => fullName(target, one)))
-  const exported = exportsFrom(state, target).map(one => fullName(target, one.source))
-  const left = exported.find(one => !names.has(one))
-  if (left) throw exportedError(left)
 }
 
 /**
