@@ -27,7 +27,7 @@ import { RepeatedRequests } from './repeated-requests.ts'
 import { withBounds } from './request-bounds.ts'
 import { withChanged, withPages } from './route-forms.ts'
 import type { Services } from './services.ts'
-import { acceptFiles, fileOf, fileSchema } from './uploads.ts'
+import { fileOf, fileSchema } from './uploads.ts'
 
 /** What a handler receives: the daemon's services and the validated request. */
 export interface RouteInput<P, Q, B> {
@@ -158,7 +158,6 @@ export type RouteTable = Record<string, Route<never, never, never, unknown>>
 /** Registers each route of `table` under its endpoint's method and path. */
 export function register(app: FastifyInstance, table: RouteTable, services: Services): void {
   const repeated = new RepeatedRequests(services.cluster)
-  acceptFiles(app)
   for (const [name, declared] of Object.entries(table) as [string, Route][]) {
     const { method, path } = parseEndpoint(declared.endpoint)
     const route = servedForm(name, declared)

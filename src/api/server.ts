@@ -21,6 +21,7 @@ import { compileSchemasLazily } from './lazy-schemas.ts'
 import { describeRoutes, openApiDocument } from './openapi/document.ts'
 import { type RouteTable, register } from './route.ts'
 import type { Services } from './services.ts'
+import { acceptFiles } from './uploads.ts'
 
 const bodyBytesMax = 1024 * 1024
 /** The client chooses the name of an unknown field, which the reply and the log repeat. */
@@ -44,6 +45,7 @@ export async function createServer(
     ...(log ? { loggerInstance: log } : {}),
   })
   compileSchemasLazily(app)
+  acceptFiles(app)
   guardRoutes(app, services)
   forwardRequests(app, services)
   app.setErrorHandler((error: FastifyError, request, reply) => {
