@@ -198,7 +198,7 @@ pub enum ClientError {
     Closed,
     /// The volume, its layer or the snapshot to compare with was deleted.
     Deleted,
-    /// The head serves a snapshot, which cannot be written.
+    /// The head serves a snapshot, which cannot be written, or the volume's project is suspended.
     ReadOnly,
     /// The forwarder of a shared volume was suspended while this write was in flight. Later requests
     /// are served. A head never returns this error.

@@ -4,9 +4,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_engine::head::{Ancestor, Chain, CutOrder, HeadEvent, Placement};
+use shoal_engine::head::{Ancestor, Chain, CutOrder, HeadEvent, Placement, ProjectRates};
 use shoal_engine::member::VolumeChains;
-use shoal_state::{ClusterState, Parent, Policy, ReversalStep, StateCursor, Volume};
+use shoal_state::{
+    ClusterState, MirrorRole, Parent, Policy, ReversalStep, StateCursor, Volume, project_rates,
+};
 use shoal_types::{
     ChainEpoch, HeadEpoch, LayerId, LayerSet, LineageId, PgView, PolicyId, VolumeId, mutant,
 };
@@ -58,6 +60,7 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
         _ => (volume, &readable),
     };
     let bases = source.tree.sealed().filter(|one| layers.contains(one.layer));
+    let bases = bases.chain(state.volumes().origin_of(source));
     let cut = tree.pending().and_then(|snapshot| {
         let phase = state.snapshot_groups().get(&snapshot.group)?.phase(volume.id)?;
         Some(CutOrder { group: snapshot.group, layer: snapshot.layer, phase })
@@ -73,7 +76,7 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
         limits: if volume.reader.is_some() {
             Default::default()
         } else {
-            volume.limits.or(policy.limits)
+            volume.limits.or(policy.limits, rates_of_project(state, volume))
         },
         is_cached: volume.is_cached && volume.reader.is_none(),
         is_thick: volume.is_thick,
@@ -83,6 +86,21 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
         ancestors,
         cut,
     })
+}
+
+/// Returns what its project allows a volume. A restore and a mirror have their own limits, and continue
+/// while the project is suspended. No client can use their volumes meanwhile.
+fn rates_of_project(state: &ClusterState, volume: &Volume) -> ProjectRates {
+    let rates = project_rates(&volume.name, state);
+    if rates == ProjectRates::default() {
+        return rates;
+    }
+    let sites = state.sites();
+    let is_restored = sites.restores.iter().any(|job| job.volume == volume.id && !job.is_done);
+    let is_secondary = sites.mirrors.iter().any(|mirror| {
+        mirror.state.role == MirrorRole::Secondary && mirror.volumes.contains(&volume.id)
+    });
+    if is_restored || is_secondary { ProjectRates::default() } else { rates }
 }
 
 fn ancestor(state: &ClusterState, parent: Parent) -> Option<Ancestor> {

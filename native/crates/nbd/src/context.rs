@@ -22,8 +22,12 @@ pub struct Bitmap {
 }
 
 impl Bitmap {
+    /// The name that stands for the snapshot of which the export is a clone. No snapshot can have it,
+    /// and it has only Shoal's own context.
+    pub const ORIGIN: &'static str = "@origin";
+
     fn has_context(&self, prefix: &str) -> bool {
-        prefix != DIRTY_BITMAP || !self.precedes_loss
+        prefix != DIRTY_BITMAP || (!self.precedes_loss && self.name != Self::ORIGIN)
     }
 }
 

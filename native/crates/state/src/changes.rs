@@ -10,6 +10,7 @@ use serde::Serialize;
 use shoal_types::{MapEpoch, PolicyId, VolumeId};
 use ts_rs::TS;
 
+use crate::records::io_limits::PROJECT_KEY_PREFIX;
 use crate::view::VolumeView;
 use crate::{
     ClusterState, Command, Document, Event, Export, HeldName, LayerReport, NameClaim, PgJson,
@@ -186,12 +187,16 @@ impl ClusterState {
     }
 
     /// Returns the volumes whose records or exports have changed since `cursor`, or `None` if the
-    /// outline may have changed too, which can concern any volume.
+    /// outline or the I/O limits of a project may have changed too, which can concern any volume.
     pub fn volumes_concerned_since(&self, cursor: &StateCursor) -> Option<BTreeSet<VolumeId>> {
         if self.journal.outline_index() > cursor.index {
             return None;
         }
         let mut volumes = self.volumes_changed_since(cursor)?;
+        let documents = self.documents.log.after(cursor.index)?;
+        if documents.iter().any(|key| key.starts_with(PROJECT_KEY_PREFIX)) {
+            return None;
+        }
         volumes.extend(self.exports.log.after(cursor.index)?.into_iter().map(|(_, volume)| volume));
         // A report changes the phase of a group, and not the records of its members.
         volumes.extend(

@@ -1034,7 +1034,12 @@ commands! {
         volume: VolumeCopy,
         /// The backup.
         source: RestoreSource,
-    } => cluster.site_handler().start_restore(volume, source);
+        /// The volume and the snapshot of which the new volume is a clone. Otherwise it is empty.
+        #[ts(optional = nullable)]
+        #[serde(default)]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        origin since 5: Option<(VolumeId, SnapshotId)>,
+    } => cluster.site_handler().start_restore(volume, source, *origin);
 
     /// Applies one step to a restore.
     146 => ChangeRestore {

@@ -83,7 +83,7 @@ pub use records::integrity::{
     BACKGROUND_SCRUB, BlockRange, DISK_CHECK_ID_MIN, Damage, DiskResult, Integrity, LostRange,
     Scrub, ScrubResult,
 };
-pub use records::io_limits::IoLimits;
+pub use records::io_limits::{IoLimits, project_rates};
 pub use records::iscsi::{
     Gateway, Host, HostAccess, HostChap, Iscsi, IscsiTarget, Network, Portal, PortalReport,
     SealedSecrets, StoredUnit, UnitAuthor,

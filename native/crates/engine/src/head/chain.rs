@@ -66,6 +66,32 @@ pub struct RateLimits {
     pub iops: Option<NonZeroU64>,
     /// Bytes read and written per second.
     pub bandwidth: Option<NonZeroU64>,
+    /// The limits of the volume's project. The two above apply as well, so they bound a burst.
+    pub project: ProjectRates,
+}
+
+/// The rates that a project allows each of its volumes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ProjectRates {
+    /// The limit on reads and writes together.
+    pub total: Rate,
+    /// The limit on reads and block status queries.
+    pub read: Rate,
+    /// The limit on writes and discards.
+    pub write: Rate,
+    /// For how many ms a volume can save up the allowance that it does not use.
+    pub burst_ms: u64,
+    /// Whether all reads and writes are refused.
+    pub is_suspended: bool,
+}
+
+/// A limit on requests and on bytes per second. `None` is unlimited.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Rate {
+    /// Requests per second.
+    pub iops: Option<NonZeroU64>,
+    /// Bytes per second.
+    pub bandwidth: Option<NonZeroU64>,
 }
 
 impl Chain {

@@ -62,8 +62,8 @@ pub use api::{
     HeadPhase, HeadStatus, HeadTiming, OpTrace, ReadMode, ReportReason, Segment,
 };
 pub use chain::{
-    Ancestor, Chain, ChainReport, CutOrder, CutPhase, LayerKey, LostPgs, Placement, RateLimits,
-    Stall, SweepTask,
+    Ancestor, Chain, ChainReport, CutOrder, CutPhase, LayerKey, LostPgs, Placement, ProjectRates,
+    Rate, RateLimits, Stall, SweepTask,
 };
 pub use encrypted_read::EncryptedRead;
 pub use lanes::{DivisibleHead, Instruction, LANES_MAX, Lane, LaneOrder, LaneReport, PAUSE_US_MAX};
@@ -245,6 +245,8 @@ impl Head {
     fn on_request(&mut self, op_id: u64, op: ClientOp) {
         if self.phase == HeadPhase::Closing {
             self.cx.env.refuse(op_id, ClientError::Closed);
+        } else if self.throttle.forbids(&op) {
+            self.cx.env.refuse(op_id, ClientError::ReadOnly);
         } else if let Some(op) = self.throttle.hold(op_id, op, self.cx.env.now_us) {
             self.admit(op_id, op, 0);
         }

@@ -9,7 +9,11 @@ use shoal_types::*;
 use super::harness::*;
 
 fn set_limits(harness: &mut Harness, iops: u64, bandwidth: u64, cut: Option<CutOrder>) {
-    let limits = RateLimits { iops: NonZeroU64::new(iops), bandwidth: NonZeroU64::new(bandwidth) };
+    let limits = RateLimits {
+        iops: NonZeroU64::new(iops),
+        bandwidth: NonZeroU64::new(bandwidth),
+        ..RateLimits::default()
+    };
     let chain = Box::new(Chain { limits, cut, ..Chain::flat(LAYER) });
     harness.event(HeadEvent::Chain { chain, views: vec![] });
 }
@@ -127,4 +131,71 @@ fn an_expedited_request_overtakes_the_others() {
     harness.event(HeadEvent::Expedite { op_id: 2 });
     harness.answer_all(written);
     assert_eq!(harness.done.iter().map(|(id, _)| *id).collect::<Vec<_>>(), [0, 2]);
+}
+
+fn set_project(harness: &mut Harness, project: ProjectRates, own_iops: u64) {
+    let limits = RateLimits { iops: NonZeroU64::new(own_iops), bandwidth: None, project };
+    let chain = Box::new(Chain { limits, ..Chain::flat(LAYER) });
+    harness.event(HeadEvent::Chain { chain, views: vec![] });
+}
+
+fn iops(limit: u64) -> Rate {
+    Rate { iops: NonZeroU64::new(limit), bandwidth: None }
+}
+
+/// Submits writes with these IDs, and returns how many requests the limits then hold back.
+fn held_after_writes(harness: &mut Harness, ids: std::ops::Range<u64>) -> u32 {
+    ids.for_each(|id| harness.write(id, id % 64, 1));
+    harness.head.status().ops_throttled
+}
+
+#[test]
+fn a_volume_saves_up_a_burst_which_a_change_of_its_own_limit_does_not_renew() {
+    let project = ProjectRates { total: iops(10), burst_ms: 2_000, ..ProjectRates::default() };
+    let mut harness = Harness::active(ReadMode::Lease);
+    set_project(&mut harness, project, 0);
+    harness.advance(5_000_000);
+    // The request that causes the debt is admitted too.
+    assert_eq!(held_after_writes(&mut harness, 0..30), 9);
+    set_project(&mut harness, project, 1_000_000);
+    assert_eq!(harness.head.status().ops_throttled, 9);
+}
+
+#[test]
+fn the_limit_of_a_volume_bounds_the_burst_of_its_project() {
+    let project = ProjectRates { total: iops(10), burst_ms: 2_000, ..ProjectRates::default() };
+    let mut harness = Harness::active(ReadMode::Lease);
+    set_project(&mut harness, project, 50);
+    harness.advance(5_000_000);
+    assert_eq!(held_after_writes(&mut harness, 0..20), 14);
+}
+
+#[test]
+fn reads_pass_the_writes_that_wait_for_the_limit_on_writes() {
+    for (project, held) in [
+        (ProjectRates { write: iops(1), ..ProjectRates::default() }, 3),
+        (ProjectRates { total: iops(1), ..ProjectRates::default() }, 5),
+        (ProjectRates { read: iops(1), ..ProjectRates::default() }, 1),
+    ] {
+        let mut harness = Harness::active(ReadMode::Lease);
+        set_project(&mut harness, project, 0);
+        held_after_writes(&mut harness, 0..4);
+        for id in [10, 11] {
+            harness.request(id, ClientOp::Read { offset: id * 4096, len: 4096 });
+        }
+        assert_eq!(harness.head.status().ops_throttled, held, "{project:?}");
+    }
+}
+
+#[test]
+fn a_suspended_project_refuses_reads_and_writes_until_it_is_resumed() {
+    let mut harness = Harness::active(ReadMode::Lease);
+    set_project(&mut harness, ProjectRates { is_suspended: true, ..ProjectRates::default() }, 0);
+    harness.write(1, 0, 1);
+    harness.request(2, ClientOp::Read { offset: 0, len: 4096 });
+    assert_eq!(harness.done, [(1, Err(ClientError::ReadOnly)), (2, Err(ClientError::ReadOnly))]);
+    set_project(&mut harness, ProjectRates::default(), 0);
+    harness.write(3, 0, 1);
+    harness.answer_all(written);
+    assert_eq!(harness.done.last(), Some(&(3, Ok(ClientReply::Written))));
 }

@@ -380,6 +380,24 @@ impl VolumeHandler<'_> {
         Ok(all.iter().map(add).collect())
     }
 
+    /// Creates the volume of a job as a clone of a snapshot, whose block size it must have. It cannot be
+    /// less protected than that snapshot.
+    pub(crate) fn clone_as_copy(
+        &mut self,
+        origin: (VolumeId, SnapshotId),
+        copy: &VolumeCopy,
+    ) -> Result<Vec<VolumeId>, Rejection> {
+        let source = self.volumes.volume(origin.0)?;
+        check(Kind::Volume, Fault::BlockSize, copy.block_size == source.block_size)?;
+        let keeps_encryption = copy.key.is_some() || source.encryption == Encryption::Plain;
+        check(Kind::Volume, Fault::State, keeps_encryption)?;
+        let size_bytes = Some(copy.size_bytes);
+        let options = CloneOptions { size_bytes, key: copy.key, ..CloneOptions::default() };
+        let names = std::slice::from_ref(&copy.name);
+        self.clone_snapshot(origin, names, Some(copy.policy), &BTreeMap::new(), &options)?;
+        Ok(vec![VolumeId(self.journal.counters.volume)])
+    }
+
     /// Deletes a detached volume that a job has created and never completed.
     pub(crate) fn discard_incomplete(&mut self, id: VolumeId) {
         self.volumes.volume_mut(id).protected = false;

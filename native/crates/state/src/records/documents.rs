@@ -64,6 +64,13 @@ impl Documents {
         self.position(key).ok().map(|at| &self.all[at])
     }
 
+    /// Returns the document whose key is the start of `text`, in a collection in which no key begins
+    /// with another.
+    pub(crate) fn with_key_that_begins(&self, text: &str) -> Option<&Document> {
+        let end = self.all.partition_point(|document| document.key.as_str() <= text);
+        self.all[..end].last().filter(|document| text.starts_with(&document.key))
+    }
+
     /// Returns whether a document makes `volume` that of a share, in a cluster at `level`.
     pub(crate) fn has_share(&self, volume: VolumeId, level: u32) -> bool {
         level >= SHARE_LEVEL && self.get(&format!("{SHARE_KEY_PREFIX}{}", volume.0)).is_some()

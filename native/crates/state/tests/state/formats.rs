@@ -226,7 +226,7 @@ fn site_commands() -> Vec<Command> {
         Command::SetBackupTarget { target: BackupTarget { name: name(), place, is_encrypted: true, sealed: "c2VhbGVk".into(), lock_ms: None, as_of_ms: None } },
         Command::RemoveBackupTarget { name: name() },
         Command::ChangeBackup { volume, target: name(), change: BackupStep::Schedule { schedule } },
-        Command::StartRestore { volume: copy, source },
+        Command::StartRestore { volume: copy, source, origin: None },
         Command::ChangeRestore { volume, change: RestoreStep::Advance { transfer: Hex([4; 8]), position: (16, 17), missing: vec![(18, 19)], is_done: true } },
     ]
 }

@@ -18,3 +18,20 @@ fn each_limit_of_a_volume_overrides_that_of_its_policy() {
     let limits = chain_of(&state, &state.volumes()[&volume]).unwrap().limits;
     assert_eq!([limits.iops, limits.bandwidth].map(|rate| rate.unwrap().get()), [200, 4096]);
 }
+
+#[test]
+fn a_volume_has_the_limits_of_the_project_whose_prefix_its_name_has() {
+    let mut cluster = Cluster::new(3);
+    let cursor = cluster.state.cursor();
+    let write = |prefix: &str, iops: u64| DocumentWrite {
+        key: format!("project-io/{prefix}"),
+        expected: 0,
+        volume: None,
+        body: Some(format!(r#"{{"write_iops_max":{iops}}}"#)),
+    };
+    cluster.ok(Command::WriteDocuments { writes: vec![write("lab-", 1), write("labs-", 2)] });
+    let limit = |name| project_rates(name, &cluster.state).write.iops.map(|rate| rate.get());
+    let names = ["a", "lab", "lab-", "lab-z", "lab.x", "labs-a", "z"];
+    assert_eq!(names.map(limit), [None, None, Some(1), Some(1), None, Some(2), None]);
+    assert_eq!(cluster.state.volumes_concerned_since(&cursor), None);
+}

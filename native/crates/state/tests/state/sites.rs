@@ -217,7 +217,7 @@ fn source() -> RestoreSource {
 #[test]
 fn a_restored_volume_is_released_only_by_the_newest_attempt() {
     let mut cluster = with_target();
-    cluster.ok(Command::StartRestore { volume: copy("new"), source: source() });
+    cluster.ok(Command::StartRestore { volume: copy("new"), source: source(), origin: None });
     let step = |change| Command::ChangeRestore { volume: COPIES[0], change };
     let finish = |peer| {
         let transfer = job_export(peer).transfer;
@@ -234,7 +234,7 @@ fn a_restored_volume_is_released_only_by_the_newest_attempt() {
 fn the_volume_of_a_test_restore_is_never_released() {
     let mut cluster = with_target();
     let source = RestoreSource { digest: Some(Hex([1; 32])), ..source() };
-    cluster.ok(Command::StartRestore { volume: copy("new"), source });
+    cluster.ok(Command::StartRestore { volume: copy("new"), source, origin: None });
     let step = |change| Command::ChangeRestore { volume: COPIES[0], change };
     cluster.ok(step(RestoreStep::Open { export: job_export(1) }));
     let transfer = job_export(1).transfer;
@@ -434,4 +434,25 @@ fn a_point_disables_an_iscsi_export_that_the_first_level_has_enabled() {
     let sizes = vec![1 << 30];
     cluster.ok(step(MirrorStep::Begin { revision, term: 1, from, point, sizes }));
     assert!(!cluster.state.iscsi().targets[0].is_enabled);
+}
+
+#[test]
+fn a_restore_can_start_as_a_clone_and_its_cancellation_leaves_the_snapshot() {
+    let mut cluster = with_target();
+    let snapshot = cluster.begin_snapshot(&[VOLUME], "v1");
+    let image = cluster.state.volumes()[&VOLUME].clone();
+    let start = |block_size, size_bytes| Command::StartRestore {
+        volume: VolumeCopy { block_size, size_bytes, ..copy("new") },
+        source: source(),
+        origin: Some((VOLUME, snapshot)),
+    };
+    cluster.refused(start(4608 - image.block_size, image.size_bytes));
+    cluster.refused(start(image.block_size, image.size_bytes / 2));
+    cluster.ok(start(image.block_size, image.size_bytes));
+    let clone = &cluster.state.volumes()[&COPIES[0]];
+    let bases = shoal_local::chain_of(&cluster.state, clone).unwrap().bases;
+    assert_eq!(bases.iter().map(|(id, _)| *id).collect::<Vec<_>>(), [snapshot]);
+    assert_reserved(&mut cluster, [attach(COPIES[0], 2, None)]);
+    cluster.ok(Command::ChangeRestore { volume: COPIES[0], change: RestoreStep::Cancel {} });
+    assert!(cluster.state.volumes()[&VOLUME].tree.snapshot(snapshot).is_some());
 }

@@ -280,5 +280,10 @@ fn bitmaps(state: &ClusterState, volume: &Volume) -> Option<Vec<Bitmap>> {
         snapshot: one.id,
         precedes_loss: one.id <= last_altered,
     });
-    Some(bitmaps.collect())
+    let origin = state.volumes().origin_of(owner).map(|one| Bitmap {
+        name: Bitmap::ORIGIN.to_owned(),
+        snapshot: one.id,
+        precedes_loss: false,
+    });
+    Some(bitmaps.chain(origin).collect())
 }

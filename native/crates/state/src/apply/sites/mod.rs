@@ -5,7 +5,7 @@
 mod in_place;
 mod mirrors;
 
-use shoal_types::VolumeId;
+use shoal_types::{SnapshotId, VolumeId};
 
 use crate::apply::handlers::SiteHandler;
 use crate::hex::TransferId;
@@ -17,9 +17,17 @@ use crate::{
 };
 
 impl SiteHandler<'_> {
-    pub(crate) fn start_restore(&mut self, copy: &VolumeCopy, source: &RestoreSource) -> Outcome {
+    pub(crate) fn start_restore(
+        &mut self,
+        copy: &VolumeCopy,
+        source: &RestoreSource,
+        origin: Option<(VolumeId, SnapshotId)>,
+    ) -> Outcome {
         self.check_new_restore(source)?;
-        let volumes = self.volume_handler().create_copies(std::slice::from_ref(copy))?;
+        let volumes = match origin {
+            Some(origin) => self.volume_handler().clone_as_copy(origin, copy)?,
+            None => self.volume_handler().create_copies(std::slice::from_ref(copy))?,
+        };
         self.add_restore(volumes[0], source, None);
         Ok(Applied::Volumes { volumes })
     }

@@ -106,6 +106,16 @@ impl Volumes {
         std::iter::successors(volume.parent, |parent| self.get(&parent.volume)?.parent)
     }
 
+    /// Returns the snapshot of which `volume` is a clone. All layers of the clone are newer than those of
+    /// that snapshot, so a head can list the changes since it like those since a snapshot of its own.
+    pub fn origin_of(&self, volume: &Volume) -> Option<&Snapshot> {
+        if volume.conversion.is_some() {
+            return None;
+        }
+        let parent = volume.parent?;
+        self.get(&parent.volume)?.tree.snapshot(parent.snapshot)
+    }
+
     /// Returns whether the volume or one of its ancestors is stored under the policy.
     pub(crate) fn reads_from(&self, volume: &Volume, policy: PolicyId) -> bool {
         let parent_of = |volume: &&Volume| self.get(&volume.parent?.volume);

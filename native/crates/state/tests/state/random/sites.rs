@@ -169,7 +169,7 @@ pub fn backups(draw: &mut Draw<'_>) -> Command {
         6 => backup(BackupStep::Report { status }),
         7 | 8 => backup(BackupStep::Finish { identity }),
         9 => backup(BackupStep::Cancel {}),
-        10 | 11 => Command::StartRestore { volume: copy(draw), source: RestoreSource { target, volume: "v".into(), chain: "c".into(), sequence: 1, snapshot: "s".into(), skips_damage: draw.flag(), digest: draw.maybe(10, Hex([5; 32])) } },
+        10 | 11 => Command::StartRestore { volume: copy(draw), source: RestoreSource { target, volume: "v".into(), chain: "c".into(), sequence: 1, snapshot: "s".into(), skips_damage: draw.flag(), digest: draw.maybe(10, Hex([5; 32])) }, origin: None },
         12 | 13 => restore(RestoreStep::Open { export: job_export(draw) }),
         14 | 15 => restore(RestoreStep::Advance { transfer: Hex([4; 8]), position: (0, 0), missing: draw.some(30, [(0, 4096)]), is_done: draw.flag() }),
         16 => restore(RestoreStep::Report { status }),
