@@ -4,16 +4,16 @@ import { formatTop, type TopOrder, type TopView, topOrders, topViews } from '../
 import { liveFlags, showLive } from '../cli/live-view.ts'
 
 export default class Top extends ShoalCommand {
-  static override summary = 'Show the live I/O of volumes, disks or peers'
+  static override summary = 'Show the live I/O of volumes, projects, disks or peers'
   static override description =
     'Covers the whole cluster, from any peer. The figures of volumes and peers are the reads (R) ' +
     'and writes (W) of clients, without replication. QUEUE counts the operations that have not ' +
     'completed, also those that wait at a limit. WAITS_FOR names the largest part of the latency: ' +
     'the limit of the volume, the queue of its head, one disk, or all disks alike. The W_BW of a disk and the DISK_BW of a peer count everything that is written to ' +
     'disk, including replicas, logs and rebuilds.\n\n' +
-    'On a terminal, the keys v, d and p select the table, s changes the order, and q quits. ' +
+    'On a terminal, the keys v, j, d and p select the table, s changes the order, and q quits. ' +
     'Otherwise, and with --count, the reports follow one another. With --json, each report is one ' +
-    'line and contains all three tables.'
+    'line and contains all tables.'
   static override examples = [
     '<%= config.bin %> top',
     '<%= config.bin %> top disk --sort latency',
@@ -44,9 +44,9 @@ export default class Top extends ShoalCommand {
       {
         fetch: window_ms => api.call('stats.show', { query: { window_ms } }),
         render: stats => formatTop(stats, view, order),
-        keyHelp: () => `v volumes  d disks  p peers  s sort (${order})`,
+        keyHelp: () => `v volumes  j projects  d disks  p peers  s sort (${order})`,
         onKey: key => {
-          view = topViews.find(one => one[0] === key) ?? view
+          view = key === 'j' ? 'project' : (topViews.find(one => one[0] === key) ?? view)
           if (key === 's') order = topOrders[(topOrders.indexOf(order) + 1) % topOrders.length]!
         },
       },

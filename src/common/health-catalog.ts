@@ -499,7 +499,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'A schedule with `--freeze` has taken its latest snapshot without a freeze.',
   ],
   schedule_skips_volume: [
-    'notice',
+    'warning',
     'projects.md#what-labels-and-names-select',
     'A volume has no backup schedule, although it matches one. That schedule skips it, because it belongs to a project or to a token with a prefix.',
   ],

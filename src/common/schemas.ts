@@ -49,6 +49,21 @@ export const LimitsSchema = Model('IoLimits', {
   bandwidth_max: Nullable(Type.Integer({ minimum: 1, description: 'bytes per second' })),
 })
 
+const ProjectRate = (description: string) =>
+  Nullable(Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER, description }))
+
+/** The schema of `ProjectIo`. */
+export const ProjectIoSchema = Model('ProjectIo', {
+  iops_max: ProjectRate('requests per second of each volume'),
+  bandwidth_max: ProjectRate('bytes per second of each volume'),
+  read_iops_max: ProjectRate('the same for reads alone'),
+  read_bandwidth_max: ProjectRate('the same for reads alone'),
+  write_iops_max: ProjectRate('the same for writes alone'),
+  write_bandwidth_max: ProjectRate('the same for writes alone'),
+  burst_ms: ProjectRate('for how long a volume can save up the allowance that it does not use'),
+  suspended: Type.Boolean({ description: 'its tokens are refused, and so are reads and writes' }),
+})
+
 /** The schema of a limit on the space that only the snapshots of a volume hold. */
 export const SnapshotLimit = Nullable(
   Type.String({

@@ -8,7 +8,7 @@ import { type Caller, type Role, requireRole } from '../../common/roles.ts'
 import type { Services } from '../services.ts'
 import { FailedAttempts } from './failed-attempts.ts'
 import { signalOf } from './request-signal.ts'
-import { isGrantedByProject, requireScopedOperation } from './scope.ts'
+import { isSharedWithMirrors, requireScopedOperation } from './scope.ts'
 
 declare module 'fastify' {
   interface FastifyContextConfig {
@@ -46,7 +46,7 @@ export function guardRoutes(app: FastifyInstance, services: Services): void {
       if (!(thrown instanceof ShoalError) || thrown.code !== 'unauthorized') throw thrown
       throw countFailure(failures, request, reply, thrown)
     })
-    if (!isGrantedByProject(request.caller, config.operation))
+    if (!isSharedWithMirrors(request.caller, config.operation))
       requireRole(request.caller, required, `${request.method} ${url}`)
     if (!request.is404)
       requireScopedOperation(request.caller, config.operation, `${request.method} ${url}`)

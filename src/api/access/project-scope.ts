@@ -4,14 +4,24 @@ import { ShoalError } from '../../common/errors.ts'
 import type { Caller } from '../../common/roles.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { JobScope } from '../../services/protection/backups/job-scope.ts'
-import { type Project, projectLookup } from '../../state/documents/projects.ts'
+import { projectIo } from '../../state/documents/project-io.ts'
+import { findProject, type Project, projectOfToken } from '../../state/documents/projects.ts'
 import { transferOf } from '../../state/exports/transfer-exports.ts'
 import { findSnapshot } from '../../state/lookups.ts'
 import type { Services } from '../services.ts'
-import { isInScope, type NamingRequest, needsProject, requireInScope, subjectsOf } from './scope.ts'
+import { isInScope, type NamingRequest, requireInScope, subjectsOf } from './scope.ts'
 
 /** The API operations that only read the first snapshot that they name, and do not change it. */
 const imageReaders = ['snapshot.show', 'volume.clone']
+/** What the tokens of a suspended project may still do, so that their users can see why nothing works. */
+const whileSuspended = [
+  'token.whoami',
+  'sign_in.end',
+  'version.show',
+  'project.list',
+  'project.show',
+  'project.contents',
+]
 /**
  * The most transfers that one project may run at once. A peer has room for 256 data channels, which
  * mirrors need too.
@@ -27,25 +37,39 @@ export async function requireWithinProject(
   operation: string,
   request: NamingRequest,
 ): Promise<void> {
-  // The routes of the role mirror apply its prefix themselves.
-  if (caller.prefix === null || caller.role === 'mirror') return
+  if (caller.prefix === null) return
   const state = await services.cluster.state()
-  const project = projectLookup(state)(caller.prefix)
-  const names = subjectsOf(operation, request)
-  const readsImage =
-    project && imageReaders.includes(operation) && isImage(project, state, names[0]!)
-  requireInScope(caller, readsImage ? names.slice(1) : names)
-  if (!needsProject(operation)) return
-  if (!project) {
-    throw new ShoalError('denied', `${operation} is not allowed with this token`, {
-      why: `the prefix ${caller.prefix} belongs to no project`,
-      next: `have an admin create one: shoal project create NAME --prefix ${caller.prefix}`,
+  const project = projectOfToken(state, caller.prefix)
+  if (projectIo.get(state, project.prefix)?.suspended && !whileSuspended.includes(operation)) {
+    throw new ShoalError('denied', `project ${project.name} is suspended`, {
+      next: `have an admin resume it: shoal project resume ${project.name}`,
     })
   }
-  const target = operation === 'backup.list' ? request.params.name : request.body?.target
+  // The routes of the role mirror apply its prefix themselves.
+  if (caller.role === 'mirror') return
+  const names = subjectsOf(operation, request)
+  const readsImage = imageReaders.includes(operation) && isImage(project, state, names[0]!)
+  requireInScope(caller, readsImage ? names.slice(1) : names)
+  const named = operation === 'backup.list' ? request.params.name : request.body?.target
+  const target = operation.startsWith('backup.') ? named : undefined
   if (target !== undefined) requireTarget(project, target)
   if (operation.startsWith('transfer.'))
     checkTransfer({ caller, project }, state, request.params.id)
+}
+
+/**
+ * Checks that the caller may read the figures of the project `name`, or with null those of the cluster.
+ * @throws ShoalError `denied` for the cluster; `not_found` for a project outside the caller's prefix.
+ */
+export async function requireOwnProject(
+  { services, caller }: { services: Services; caller: Caller },
+  name: string | null,
+): Promise<void> {
+  if (caller.prefix === null) return
+  if (name !== null) return void findProject(await services.cluster.state(), name, caller.prefix)
+  throw new ShoalError('denied', 'reading the I/O of the cluster is not allowed with this token', {
+    next: 'name a volume or the project',
+  })
 }
 
 /** Runs `work`, which takes snapshots of `volumes` for a backup or a restore. A tenant needs room for them. */
@@ -60,8 +84,8 @@ export function withTenantRoom<T>(
 /** Returns the scope of the caller's backups and restores. A tenant has those of its volumes at its targets. */
 export async function jobScopeOf(services: Services, caller: Caller): Promise<JobScope> {
   if (caller.prefix === null) return () => true
-  const project = projectLookup(await services.cluster.state())(caller.prefix)
-  return (volume, target) => isInScope(caller, volume) && (project?.targets ?? []).includes(target)
+  const project = projectOfToken(await services.cluster.state(), caller.prefix)
+  return (volume, target) => isInScope(caller, volume) && (project.targets ?? []).includes(target)
 }
 
 function isImage({ images = [] }: Project, state: ClusterState, name: string): boolean {
@@ -73,11 +97,13 @@ function isImage({ images = [] }: Project, state: ClusterState, name: string): b
   }
 }
 
-function requireTarget({ name, targets = [] }: Project, target: string): void {
+function requireTarget({ name, prefix, targets = [] }: Project, target: string): void {
   if (targets.includes(target)) return
   throw new ShoalError('denied', `project ${name} may not use the backup target ${target}`, {
     why: `it has these targets: ${targets.join(', ') || 'none'}`,
-    next: `have an admin change the list: shoal project set ${name} --target TARGET`,
+    next: name.endsWith('*')
+      ? `have an admin create a project: shoal project create NAME --prefix ${prefix} --target TARGET`
+      : `have an admin change the list: shoal project set ${name} --target TARGET`,
   })
 }
 

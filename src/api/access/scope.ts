@@ -61,8 +61,11 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'capacity.show': none,
   'project.list': none,
   'project.show': none,
+  'project.contents': none,
   'export.show': none,
   'device.show': none,
+  'stats.show': none,
+  'trend.io': inQuery,
   'volume.list': none,
   'volume.list_deleted': none,
   'task.list': none,
@@ -83,6 +86,7 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'volume.clients': inPath,
   'volume.io': inPath,
   'volume.space': inPath,
+  'volume.snapshots': inPath,
   'volume.set': inPath,
   'volume.set_policy': inPath,
   'volume.set_thick': inPath,
@@ -124,8 +128,8 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
 }
 
 /**
- * The endpoints that only the token of a project may use, with the volumes that each request names.
- * These requests must also pass the checks of project-scope.ts.
+ * The further endpoints that such a token may use, and to which `if_id` does not apply. These requests
+ * must also pass the checks of project-scope.ts.
  */
 const projectSubjects: Partial<Record<EndpointName | typeof eventStreamOperation, Subjects>> = {
   [eventStreamOperation]: none,
@@ -149,14 +153,13 @@ const projectSubjects: Partial<Record<EndpointName | typeof eventStreamOperation
   'backup.roll_back_group': ({ body }) => body.members.flatMap(one => [one.volume, one.name]),
 }
 
-/** Whether a token with a prefix may use the operation only if it belongs to a project. */
-export function needsProject(operation: string): boolean {
+function isOfProjects(operation: string): boolean {
   return Object.hasOwn(projectSubjects, operation)
 }
 
-/** Whether the caller's project gives it an operation that otherwise needs a higher role than operator. */
-export function isGrantedByProject({ role, prefix }: Caller, operation = ''): boolean {
-  return role === 'operator' && prefix !== null && needsProject(operation)
+/** Whether an operator needs the operation for its transfers, although it is otherwise one of mirrors. */
+export function isSharedWithMirrors({ role }: Caller, operation = ''): boolean {
+  return role === 'operator' && operation === 'channel.wait'
 }
 
 /** Returns the volumes, snapshots and hosts that a request names; none if its operation is not listed. */
@@ -184,7 +187,7 @@ export function requireScopedOperation(
   // That role has only routes of its own, which apply the prefix themselves.
   if (caller.role === 'mirror') return
   if (caller.prefix === null || Object.hasOwn(subjects, operation ?? '')) return
-  if (needsProject(operation ?? '')) return
+  if (isOfProjects(operation ?? '')) return
   throw outOfScope(caller, action)
 }
 

@@ -44,6 +44,7 @@ export const endpoints = {
   'policy.recover': 'POST /v1/policies/:name/recover',
   'policy.delete': 'DELETE /v1/policies/:name',
   'project.list': 'GET /v1/projects',
+  'project.contents': 'GET /v1/projects/:name/contents',
   'project.create': 'POST /v1/projects',
   'project.set': 'POST /v1/projects/:name',
   'project.delete': 'DELETE /v1/projects/:name',

@@ -1,5 +1,7 @@
 // The API routes for projects. A token that is limited to a prefix sees only its own.
 import { Type } from 'typebox'
+import { ProjectIoSchema } from '../../common/schemas.ts'
+import { ContentsSchema } from '../../services/cluster/projects/schemas.ts'
 import { define } from '../route.ts'
 import { Model, Name, Nullable, OrNull } from './schemas.ts'
 
@@ -14,6 +16,10 @@ const Limits = Type.Object({
   snapshots_max: Limit('limits `snapshots`'),
   lock_max_ms: Limit('the longest lock of a snapshot'),
   policies: Nullable(Type.Array(Name, { maxItems: 256, description: 'the only allowed policies' })),
+  default_policy: Nullable(
+    Type.String({ maxLength: 255, description: 'for its new volumes; or else its only policy' }),
+  ),
+  ...ProjectIoSchema.properties,
   keep_deleted: Type.Boolean({
     description: 'count its recycle bin towards all limits, and not only `used_max`',
   }),
@@ -41,6 +47,9 @@ export const ProjectSchema = Model('Project', {
   used_by_reservations: Type.Integer({
     description: 'the part that thick volumes have not written yet',
   }),
+  backup_bytes: Type.Record(Type.String(), Type.Integer(), {
+    description: 'what its backups take in each target, as of the last round of backups',
+  }),
   room: Type.Object(
     { size: Limit('for `size`; 0 if no volume can be created'), used: Limit('for `used`') },
     {
@@ -60,6 +69,15 @@ export const projectRoutes = {
       reply: Type.Array(ProjectSchema),
     },
     ({ services, caller }) => services.projects.list(caller.prefix),
+  ),
+  'project.contents': define(
+    {
+      endpoint: 'GET /v1/projects/:name/contents',
+      summary: 'List everything that belongs to a project',
+      params: ByName,
+      reply: ContentsSchema,
+    },
+    ({ services, caller, params }) => services.projects.contents(params.name, caller.prefix),
   ),
   'project.create': define(
     {
@@ -81,7 +99,7 @@ export const projectRoutes = {
   'project.set': define(
     {
       endpoint: 'POST /v1/projects/:name',
-      summary: 'Change the given limits of a project; null removes one',
+      summary: 'Change the given limits of a project, or suspend it; null removes a limit',
       params: ByName,
       body: Type.Partial(Limits),
       reply: ProjectSchema,

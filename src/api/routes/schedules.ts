@@ -32,6 +32,12 @@ const scheduleFields = {
   project: Type.Optional(
     Nullable(Type.String({ maxLength: 255, description: 'select only volumes of this project' })),
   ),
+  all_projects: Type.Optional(
+    Type.Boolean({
+      description:
+        'whether backups by label or policy include the volumes of projects; if absent they do not, and the status warns',
+    }),
+  ),
   every_ms: Interval('the interval, in whole seconds'),
   at: OrNull(
     Type.String({
@@ -65,6 +71,9 @@ const viewFields = {
     }),
   ),
   volumes: Type.Array(Type.String(), { description: 'the volumes that it selects now' }),
+  skipped: Type.Optional(
+    Type.Array(Type.String(), { description: 'the volumes that match, but belong to projects' }),
+  ),
   next_at: Type.String(),
 }
 

@@ -16,7 +16,8 @@ export const statsRoutes = {
   'stats.show': define(
     {
       endpoint: 'GET /v1/stats',
-      summary: 'Measure the I/O of all volumes, disks and peers; the reply takes one interval',
+      summary:
+        'Measure the I/O of all volumes, projects, disks and peers; the reply takes one interval',
       query: Type.Object({
         window_ms: WindowMs,
         volume: Type.Optional(
@@ -25,8 +26,8 @@ export const statsRoutes = {
       }),
       reply: StatsSchema,
     },
-    async ({ services, query: { window_ms = defaultWindowMs, volume } }) => {
-      const stats = await services.stats.measure(window_ms)
+    async ({ services, caller, query: { window_ms = defaultWindowMs, volume } }) => {
+      const stats = await services.stats.measure(window_ms, caller.prefix)
       return { ...stats, volumes: stats.volumes.filter(one => one.name === (volume ?? one.name)) }
     },
   ),

@@ -64,6 +64,7 @@ export const transferRoutes = {
   'transfer.send': define(
     {
       endpoint: 'POST /v1/transfers/send',
+      role: 'operator',
       summary: 'Export a snapshot temporarily, to read a stream from it',
       body: Type.Object({
         volume: Name,
@@ -94,6 +95,7 @@ export const transferRoutes = {
   'transfer.receive': define(
     {
       endpoint: 'POST /v1/transfers/receive',
+      role: 'operator',
       summary: 'Create or check a volume and export it temporarily, to apply a stream to it',
       body: Type.Object({
         volume: Name,
@@ -123,6 +125,7 @@ export const transferRoutes = {
   'transfer.import': define(
     {
       endpoint: 'POST /v1/transfers/import',
+      role: 'operator',
       summary:
         'Export the volume of an unfinished import temporarily; a complete transfer ends the import',
       body: Type.Object({ volume: Name, snapshot: Type.Optional(Name) }),
@@ -138,6 +141,7 @@ export const transferRoutes = {
   'transfer.hold': define(
     {
       endpoint: 'POST /v1/transfers/:id/hold',
+      role: 'operator',
       worksWithoutQuorum: true,
       summary: 'Wait until a transfer has ended; disconnecting aborts the transfer',
       params: ByTransfer,
@@ -152,6 +156,7 @@ export const transferRoutes = {
   'transfer.end': define(
     {
       endpoint: 'POST /v1/transfers/:id/end',
+      role: 'operator',
       worksWithoutQuorum: true,
       summary: 'End a transfer; a receive takes its snapshot if complete, and is undone otherwise',
       params: ByTransfer,

@@ -4,6 +4,7 @@ import { json } from 'node:stream/consumers'
 import { Type } from 'typebox'
 import { fromProblem, type Problem } from '../../common/errors.ts'
 import { withOutcomes } from '../../services/monitoring/trends/task-log.ts'
+import { requireOwnProject } from '../access/project-scope.ts'
 import { type Endpoint, fillPath, parseEndpoint } from '../endpoints.ts'
 import { define, type RouteInput } from '../route.ts'
 import { Name, Nullable } from './schemas.ts'
@@ -24,8 +25,12 @@ export const trendRoutes = {
   'trend.io': define(
     {
       endpoint: ioEndpoint,
-      summary: 'Show the recorded I/O of the cluster or of a volume',
-      query: Type.Object({ range: Range, volume: Type.Optional(Name) }),
+      summary: 'Show the recorded I/O of the cluster, a project or a volume',
+      query: Type.Object({
+        range: Range,
+        volume: Type.Optional(Name),
+        project: Type.Optional(Name),
+      }),
       reply: Type.Object({
         time_ms: Times,
         read_iops: Column('mean'),
@@ -36,9 +41,10 @@ export const trendRoutes = {
         write_p99_us: Column('the highest in any 10 s'),
       }),
     },
-    input => {
-      const { range = 'hour', volume = null } = input.query
-      return atRecorder(input, ioEndpoint, () => input.services.trends.io(range, volume))
+    async input => {
+      const { range = 'hour', volume = null, project = null } = input.query
+      if (volume === null) await requireOwnProject(input, project)
+      return atRecorder(input, ioEndpoint, () => input.services.trends.io(range, volume, project))
     },
   ),
   'trend.capacity': define(

@@ -9,6 +9,7 @@ import { formatLabels } from '../../common/labels.ts'
 import { type Column, renderTable } from '../../common/text/table.ts'
 import { capacityFields } from './capacity.ts'
 import { formatSizeCell, renderFields } from './output.ts'
+import { formatProjectIo } from './projects.ts'
 import { abbreviate, formatSchedule, formatTime } from './snapshots.ts'
 import { volumeIoFields } from './stats.ts'
 
@@ -80,6 +81,9 @@ export function formatVolume(volume: Volume & Measurements): string {
     ...(volume.thick ? [['thick', 'yes'] as const] : []),
     ...(volume.cached ? [['read cache', 'on'] as const] : []),
     ...limitFields('limits', volume.limits),
+    ...(volume.project_limits
+      ? [['project limits', formatProjectIo(volume.project_limits)] as const]
+      : []),
     ...(volume.snapshot_space_max ? [['snapshot limit', volume.snapshot_space_max] as const] : []),
     ...(volume.weight === defaults.weight ? [] : [['weight', String(volume.weight)] as const]),
     ...(volume.protected ? [['protected', 'yes'] as const] : []),

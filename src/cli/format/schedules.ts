@@ -21,10 +21,10 @@ export function formatAction({ kind, group, freeze, target }: Schedule): string 
   return `${frozen}${group ? 'group ' : ''}${what}`
 }
 
-function formatSelector({ only, labels, policy, project }: Schedule): string {
+function formatSelector({ only, labels, policy, project, all_projects }: Schedule): string {
   const listed = only && (abbreviate(only, 3) || 'none')
   const parts = [listed, project && `project ${project}`, ...labels, policy && `policy ${policy}`]
-  return parts.filter(Boolean).join(',') || 'all'
+  return (parts.filter(Boolean).join(',') || 'all') + (all_projects ? ' in all projects' : '')
 }
 
 /** The columns of `schedule list`. */
@@ -32,12 +32,18 @@ export const namedScheduleColumns: Column<Schedule>[] = [
   { header: 'name', value: row => row.name },
   { header: 'takes', value: formatAction },
   { header: 'selects', value: formatSelector },
-  { header: 'volumes', value: row => String(row.volumes.length), align: 'right' },
+  {
+    header: 'volumes',
+    value: row =>
+      row.volumes.length + (row.skipped?.length ? ` (${row.skipped.length} skipped)` : ''),
+    align: 'right',
+  },
   { header: 'every', value: formatTiming },
   { header: 'keep', value: formatRetention },
   { header: 'next', value: row => formatTime(row.next_at) },
   { header: 'lock', value: row => (row.lock_ms ? formatInterval(row.lock_ms) : ''), isWide: true },
   { header: 'names', value: row => abbreviate(row.volumes), isWide: true },
+  { header: 'skipped', value: row => abbreviate(row.skipped ?? []), isWide: true },
 ]
 
 /** The columns of `schedule list --volumes`. */

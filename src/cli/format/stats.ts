@@ -9,7 +9,7 @@ type Io = Stats['total']
 type Disk = Stats['disks'][number]
 
 /** The tables that `shoal top` can show. */
-export const topViews = ['volume', 'disk', 'peer'] as const
+export const topViews = ['volume', 'disk', 'peer', 'project'] as const
 /** One of `topViews`. */
 export type TopView = (typeof topViews)[number]
 /** The orders of the rows. All but `name` put the highest value first. */
@@ -47,13 +47,25 @@ export function formatTop(stats: Stats, view: TopView, order: TopOrder): string 
   return `io  ${formatIoLine(stats)}\n\n${formatView(stats, view, order)}`
 }
 
-function formatView({ volumes, disks, peers }: Stats, view: TopView, order: TopOrder): string {
+function formatView(
+  { volumes, disks, peers, projects }: Stats,
+  view: TopView,
+  order: TopOrder,
+): string {
   if (view === 'disk') return renderTable(sortDisks(disks, order), diskColumns)
   if (view === 'peer') {
     return renderTable(sortByIo(peers, order), [
       { header: 'peer', value: row => row.name },
       ...ioColumns,
       figure('disk_bw', row => formatThroughput(row.disk_write_bytes_per_second)),
+    ])
+  }
+  if (view === 'project') {
+    if (projects.length === 0) return 'no volume of a project is attached or exported'
+    return renderTable(sortByIo(projects, order), [
+      { header: 'project', value: row => row.name },
+      figure('volumes', row => String(row.volumes)),
+      ...ioColumns,
     ])
   }
   if (volumes.length === 0) return 'no volume is attached or exported'

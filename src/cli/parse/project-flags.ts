@@ -24,6 +24,14 @@ export const projectFlags = {
   'volumes-max': limit('limit on the number of its volumes', 'COUNT'),
   'snapshots-max': limit('limit on the number of its snapshots', 'COUNT'),
   'lock-max': limit('longest lock of a snapshot', 'DURATION'),
+  'iops-max': limit('most requests per second of each volume', 'COUNT'),
+  'bandwidth-max': limit('most bytes per second of each volume', 'SIZE'),
+  'read-iops-max': limit('most reads per second of each volume', 'COUNT'),
+  'read-bandwidth-max': limit('most bytes that each volume reads per second', 'SIZE'),
+  'write-iops-max': limit('most writes per second of each volume', 'COUNT'),
+  'write-bandwidth-max': limit('most bytes that each volume writes per second', 'SIZE'),
+  burst: limit('how long a volume can save up the I/O that it does not use', 'DURATION'),
+  'default-policy': limit('policy of its new volumes', 'NAME'),
   policy: list('policy that its volumes may use, or any', 'NAME'),
   target: list('backup target that its tokens may use, or none', 'NAME'),
   image: list('snapshot outside the project that its tokens may clone, or none', 'VOLUME@NAME'),
@@ -43,6 +51,9 @@ export function parseProjectFlags(
     if (text !== undefined) values[field] = text === 'none' ? null : parse(text)
   }
   if (flags['keep-deleted'] !== undefined) values.keep_deleted = flags['keep-deleted']
+  const defaultPolicy = flags['default-policy']
+  if (defaultPolicy !== undefined)
+    values.default_policy = defaultPolicy === 'none' ? null : defaultPolicy
   const listed = (names: string[]) => (names.join() === 'none' ? [] : names.toSorted())
   if (flags.target) values.targets = listed(flags.target)
   if (flags.image) values.images = listed(flags.image)

@@ -6,7 +6,7 @@ import { SessionContext } from './data/hooks.ts'
 import { useRoute } from './data/route.ts'
 import { Session } from './data/session.ts'
 import { type Page, pages } from './pages/index.ts'
-import { OwnProjectPage } from './pages/projects.tsx'
+import { OwnProjectPage, OwnVolumePage } from './pages/projects.tsx'
 import { SignInPage } from './pages/sign-in.tsx'
 import { ScopedShell, Shell } from './shell.tsx'
 
@@ -23,17 +23,21 @@ export function App() {
     setSession(await Session.open(token, onEnd))
   }
   if (!session) return <SignInPage signIn={signIn} endReason={endReason} />
+  // Names never need escaping.
+  const [first, name] = path.split('/')
   if (session.isScoped) {
     return (
       <SessionContext.Provider value={session}>
         <ScopedShell>
-          <OwnProjectPage />
+          {first === 'volumes' && name ? (
+            <OwnVolumePage key={name} name={name} />
+          ) : (
+            <OwnProjectPage />
+          )}
         </ScopedShell>
       </SessionContext.Provider>
     )
   }
-  // Names never need escaping.
-  const [first, name] = path.split('/')
   const allowed = pages.filter(page => session.may(page.role ?? 'viewer'))
   const current = allowed.find(page => page.path === first)
   return (

@@ -26,7 +26,7 @@ export default class ScheduleAdd extends ShoalCommand {
     'agent, and its disks are captured at one instant. Where a freeze is not possible, the ' +
     'snapshot is taken without one, and an event reports it.\n\n' +
     'A group, and backups that select by label or policy, include the volumes of a project only ' +
-    'with --project, because its users choose their own labels.'
+    'with --project or --all-projects, because its users choose their own labels.'
   static override examples = [
     '<%= config.bin %> schedule add --volume db0 --every 1h --keep 24h,7d,4w',
     '<%= config.bin %> schedule add hourly --label tier=gold --every 1h --keep 24h,7d',
@@ -46,6 +46,11 @@ export default class ScheduleAdd extends ShoalCommand {
     project: Flags.string({
       description: 'select only volumes of this project',
       helpValue: 'NAME',
+    }),
+    'all-projects': Flags.boolean({
+      description: 'with --label or --policy, also back up the volumes of every project',
+      allowNo: true,
+      exclusive: ['project', 'volume'],
     }),
     volume: Flags.string({
       description: 'select this volume, also after a rename; may be repeated',
@@ -114,6 +119,7 @@ export default class ScheduleAdd extends ShoalCommand {
       labels: flags.label ?? [],
       policy: flags.policy ?? null,
       ...(flags.project && { project: flags.project }),
+      ...(flags['all-projects'] !== undefined && { all_projects: flags['all-projects'] }),
       every_ms,
       at: flags.at?.toLowerCase() ?? null,
       time_zone: flags['time-zone'] ?? (flags.at === undefined ? 'UTC' : ownZone()),
@@ -147,6 +153,10 @@ export default class ScheduleAdd extends ShoalCommand {
       { ...set, changed: set.changed },
       () => `schedule ${set.name}${set.changed ? '' : ' is unchanged'}: ${text}`,
     )
+    if (set.skipped?.length)
+      this.note(
+        `warning: it leaves out ${abbreviate(set.skipped)}; to include projects, add ${set.group ? 'a schedule with --project for each' : '--all-projects'}`,
+      )
     if (isDryRun && name === undefined && set.target !== null && !flags.json)
       this.log(await new OwnSchedule(api, body).preview(set.target))
     if (isDryRun) this.note('dry run: nothing was changed')

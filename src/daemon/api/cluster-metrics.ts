@@ -7,6 +7,7 @@ import {
   type ClusterState,
   isActive,
   isInMaintenance,
+  policyName,
   snapshotsOf,
   type VolumeRecord,
 } from '../../data/state.ts'
@@ -14,6 +15,7 @@ import { snapshotLimitsInBytes } from '../../services/cluster/capacity/space-lim
 import type { StatusView } from '../../services/cluster/health/status.ts'
 import { type ProjectView, projectViews } from '../../services/cluster/projects/projects.ts'
 import type { SpaceWatch } from '../../services/volume/space/watch.ts'
+import { projectLookup } from '../../state/documents/projects.ts'
 import { lastScrubs } from '../../state/documents/scrub-records.ts'
 
 /**
@@ -91,7 +93,18 @@ function volumeLines(state: ClusterState, nowMs: number): string[] {
   const volumes = state.volumes.filter(isActive)
   const samples = (value: (volume: (typeof volumes)[number]) => number | null) =>
     volumes.map((one): Sample => [{ volume: one.name }, value(one)])
+  const projectOf = projectLookup(state)
+  const labelsOf = ({ name, policy }: VolumeRecord) => ({
+    volume: name,
+    project: projectOf(name)?.name ?? '',
+    policy: policyName(state, policy),
+  })
   return [
+    ...gauge(
+      'shoal_volume_info',
+      'Always 1. It joins the metrics of a volume with its project and its policy.',
+      volumes.map((one): Sample => [labelsOf(one), 1]),
+    ),
     ...gauge(
       'shoal_volume_size_bytes',
       'Size of a volume.',
@@ -130,6 +143,20 @@ function projectLines(state: ClusterState): string[] {
     ...of('shoal_project_volumes_limit', 'The limit on those volumes.', 'volumes_max'),
     ...of('shoal_project_snapshots', 'Snapshots of a project.', 'snapshots'),
     ...of('shoal_project_snapshots_limit', 'The limit on those snapshots.', 'snapshots_max'),
+    ...gauge(
+      'shoal_project_backup_bytes',
+      'What the backups of a project take in a target.',
+      views.flatMap(({ name, backup_bytes }) =>
+        Object.entries(backup_bytes).map(
+          ([target, bytes]): Sample => [{ project: name, target }, bytes],
+        ),
+      ),
+    ),
+    ...gauge(
+      'shoal_project_suspended',
+      'Whether a project is suspended.',
+      views.map((one): Sample => [{ project: one.name }, Number(one.suspended)]),
+    ),
   ]
 }
 

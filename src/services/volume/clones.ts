@@ -2,6 +2,7 @@
 // settings, so that a failure leaves nothing half-made. The API routes call this service.
 
 import { ShoalError } from '../../common/errors.ts'
+import { limitsInForce } from '../../common/io-limits.ts'
 import { checkLabels, cloneSourceLabel, type Labels } from '../../common/labels.ts'
 import { checkNewVolumeName, isSnapshotName } from '../../common/names.ts'
 import type { Random } from '../../common/random.ts'
@@ -13,6 +14,7 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, VolumeRecord } from '../../data/state.ts'
 import { isEncrypted } from '../../data/state.ts'
 import { volumeNamed } from '../../data/state-delta.ts'
+import { projectLookup, projectPolicyOf } from '../../state/documents/projects.ts'
 import { newKey } from '../../state/keys.ts'
 import { findSnapshot, findVolume, parentOf } from '../../state/lookups.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
@@ -120,7 +122,7 @@ export class Clones {
   }
 
   async #clone(source: string, request: Request, isTemporary: boolean) {
-    const { names, labels, settings } = request
+    const { names, labels } = request
     const { state, volumes } = await createVolumes(this.#cluster, async state => {
       const policy = checkClones(state, source, request)
       const { volume, snapshot } = findSnapshot(state, source)
@@ -134,7 +136,7 @@ export class Clones {
       const fields = { volume: volume.id, snapshot: snapshot.id, policy, names, labels, options }
       const command = { type: 'clone_snapshot', ...fields } as const
       const size_bytes = request.size ?? snapshot.size_bytes
-      return { command, size_bytes, policy, settings }
+      return { command, size_bytes, policy, settings: withLimitsOf(volume, request) }
     })
     return volumeViews(state, this.#init.presenceOf, undefined, volumes)
   }
@@ -168,11 +170,29 @@ function checkClones(state: ClusterState, source: string, request: Request): num
   const { volume, sizeBytes } = describeSource(state, source)
   for (const name of names) refuseTaken(state, checkNewVolumeName(name))
   if (size !== undefined) refuseSmaller(source, checkSize(size, volume.block_size), sizeBytes)
-  const policy = request.policy === null ? volume.policy : choosePolicy(state, request.policy).id
+  const projectOf = projectLookup(state)
+  // A clone of an image gets the policy of its project, and one within a project that of its source.
+  const isOfImage = projectOf(names[0]!) !== projectOf(volume.name)
+  const wanted = request.policy ?? (isOfImage ? projectPolicyOf(state, names[0]!) : null)
+  const policy = wanted === null ? volume.policy : choosePolicy(state, wanted).id
   const encrypt = request.encrypt || isEncrypted(volume)
-  checkNewSettings(state, { name: names[0]!, policy, encrypt }, settings, caller)
+  checkNewSettings(
+    state,
+    { name: names[0]!, policy, encrypt, own: volume.limits },
+    settings,
+    caller,
+  )
   refuseOvercommit(state, policy, names.length * (size ?? sizeBytes))
   return policy
+}
+
+/** Adds the source's own I/O limits to the settings of its clones. A token with a prefix cannot remove one. */
+function withLimitsOf(
+  { limits }: VolumeRecord,
+  { settings, caller }: Request,
+): Partial<VolumeSettings> {
+  if (caller.prefix === null) return { ...limits, ...settings }
+  return { ...settings, ...limitsInForce(settings, limits) }
 }
 
 function describeSource(state: ClusterState, name: string) {

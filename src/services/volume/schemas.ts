@@ -2,7 +2,14 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
-import { LimitsSchema, Model, Nullable, SettingsOf, SnapshotLimit } from '../../common/schemas.ts'
+import {
+  LimitsSchema,
+  Model,
+  Nullable,
+  ProjectIoSchema,
+  SettingsOf,
+  SnapshotLimit,
+} from '../../common/schemas.ts'
 import { volumeSettings } from '../../common/settings/volume.ts'
 import { absenceCauses } from './redundancy.ts'
 
@@ -287,6 +294,8 @@ export const VolumeSchema = Model('Volume', {
   /** The limits in force, including those that come from the policy. */
   limits: LimitsSchema,
   own_limits: { ...LimitsSchema, description: '`limits` without those of the policy' },
+  /** The limits of its project, which apply as well. */
+  project_limits: Type.Optional(ProjectIoSchema),
   /** The limit in force on what only its snapshots hold: a size, or a percentage of `size`. */
   snapshot_space_max: SnapshotLimit,
   /**

@@ -103,17 +103,25 @@ export function planSettings(
   return volumeStore.change(state, volume, wanted)
 }
 
+/** A volume that is about to be created. `own` are the limits that a clone gets from its source. */
+interface NewVolumeFacts {
+  name: string
+  policy: number
+  encrypt: boolean | undefined
+  own?: Partial<VolumeSettings>
+}
+
 /**
  * Checks the settings of a volume that is about to be created. Without a `caller`, the daemon has chosen them.
  * @throws As `planSettings`.
  */
 export function checkNewSettings(
   state: ClusterState,
-  { name, policy, encrypt }: { name: string; policy: number; encrypt: boolean | undefined },
+  { name, policy, encrypt, own = {} }: NewVolumeFacts,
   wanted: Partial<VolumeSettings>,
   caller: Caller | undefined,
 ): void {
-  if (caller) authorize(state, caller, { name, policy, own: {} }, volumeStore.unusual(wanted))
+  if (caller) authorize(state, caller, { name, policy, own }, volumeStore.unusual(wanted))
   checkCompressible({ ...wanted, encrypt })
   volumeStore.initialize(state, createdId, wanted)
 }

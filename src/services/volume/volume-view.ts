@@ -25,6 +25,7 @@ import {
   width,
 } from '../../data/state.ts'
 import { formerNames } from '../../state/documents/former-names.ts'
+import { projectIoLookup } from '../../state/documents/project-io.ts'
 import { iscsiUri, targetOf } from '../../state/exports/iscsi.ts'
 import {
   isWorkload,
@@ -94,6 +95,7 @@ function lookupsOf(state: ClusterState) {
   return {
     exported: exportedVolumes(state),
     exports: Map.groupBy(state.exports, one => one.volume),
+    projectIoOf: projectIoLookup(state),
     snapshotLimitOf: snapshotLimits(state),
     renamed: formerNames.all(state),
   }
@@ -133,7 +135,7 @@ function viewOf(
   volume: VolumeRecord,
   used: Used | null,
   stateOf: StateOf,
-  { exported, exports, snapshotLimitOf, renamed }: ReturnType<typeof lookupsOf>,
+  { exported, exports, snapshotLimitOf, renamed, projectIoOf }: ReturnType<typeof lookupsOf>,
 ): VolumeView {
   const attachments = volume.attachments.map(({ peer, via, read_only, generation, boot }) => ({
     peer: peerName(state, peer),
@@ -162,6 +164,7 @@ function viewOf(
     settings,
     limits: limitsInForce(volume.limits, policy?.limits),
     own_limits: limitsInForce(volume.limits),
+    project_limits: projectIoOf(volume.name),
     snapshot_space_max: snapshotLimitOf(volume),
     own_snapshot_space_max: settings.snapshot_space_max,
     weight: settings.weight,

@@ -36,6 +36,7 @@ import { volumeNamed } from '../../data/state-delta.ts'
 import type { Commit, Writes } from '../../data/transaction.ts'
 import { LossRecorder } from '../../state/documents/accepted-loss.ts'
 import { recordRename } from '../../state/documents/former-names.ts'
+import { projectPolicyOf } from '../../state/documents/projects.ts'
 import { releaseAdvice } from '../../state/exports/held-elsewhere.ts'
 import { refuseIfReceiving } from '../../state/exports/transfer-exports.ts'
 import { newKey } from '../../state/keys.ts'
@@ -202,7 +203,7 @@ export class Volumes {
     try {
       const { state, volumes } = await createVolumes(this.#cluster, async state => {
         refuseTaken(state, name)
-        const policy = choosePolicy(state, wanted.policy).id
+        const policy = choosePolicy(state, wanted.policy, name).id
         checkNewSettings(state, { name, policy, encrypt }, settings, caller)
         refuseOvercommit(state, policy, size_bytes)
         const fields = { name, size_bytes, block_size, policy, labels, shared }
@@ -215,7 +216,7 @@ export class Volumes {
       if (!wanted.if_absent || !isTaken(thrown)) throw thrown
       const existing = await this.#find(name)
       const isClone = existing.parent !== null || cloneSourceLabel in existing.labels
-      const policy = wanted.policy ?? defaults.policyName
+      const policy = choosePolicy(await this.#cluster.state(), wanted.policy, name).name
       if (isClone) throw differentError(name, 'source')
       const encrypted = encrypt || undefined
       // A volume may have grown since its creation.
@@ -386,9 +387,12 @@ export function checkSize(size: number, blockSize: number): number {
   })
 }
 
-/** Returns the policy `wanted`, or the default one. @throws ShoalError `not_found`. */
-export function choosePolicy(state: ClusterState, wanted: string | null) {
-  const name = wanted ?? defaults.policyName
+/**
+ * Returns the policy `wanted`, or else the default one for a new `volume` of that name.
+ * @throws ShoalError `not_found`.
+ */
+export function choosePolicy(state: ClusterState, wanted: string | null, volume = '') {
+  const name = wanted ?? projectPolicyOf(state, volume) ?? defaults.policyName
   const policy = state.policies.find(one => one.name === name)
   if (policy) return policy
   if (feasibleCopies(state) === 0) {

@@ -67,3 +67,18 @@ export function lineageOf(state: ClusterState, id: number): string {
  * Its first pass waits for an interval, and neither a dump nor a saved configuration lists it.
  */
 export const defaultVerifications = new Collection<true>('default-verification')
+
+/** What the backups of the projects take in a target (src/services/protection/backups/usage.ts). */
+export interface BackupUsage {
+  /** The stored bytes, by `projectKey`. */
+  bytes: Record<string, number>
+  /** The cluster time of the measurement. */
+  measured_ms: number
+  /** A number that each completed backup changes. */
+  progress: number
+  /** Whether backups were deleted by hand since. */
+  is_outdated?: boolean
+}
+
+/** The usage of each backup target. The key is the target's name. */
+export const backupUsages = new Collection<BackupUsage>('backup-usage')

@@ -4,7 +4,7 @@
 import { ShoalError } from '../../common/errors.ts'
 import { Collection } from '../../data/documents.ts'
 import type { Referent } from '../../data/references.ts'
-import type { ClusterState } from '../../data/state.ts'
+import { type ClusterState, policyName } from '../../data/state.ts'
 
 /** The limits of a project. Null means that there is none. */
 export interface ProjectLimits {
@@ -34,6 +34,8 @@ export interface Project extends ProjectLimits {
    * with `keepsDeleted`, because a project of release 1.1 lacks it below cluster level 4.
    */
   keep_deleted?: boolean
+  /** The ID of the policy that its new volumes get. */
+  default_policy?: number | null
   /** The names of the backup targets that the project's tokens may use. */
   targets?: string[]
   /** The IDs of the snapshots outside the project that its tokens may clone. */
@@ -41,7 +43,8 @@ export interface Project extends ProjectLimits {
 }
 
 /** The projects of the cluster. The key is the project's name. */
-export const projects = new Collection<Project>('project', ({ name, policies, targets = [] }) => {
+export const projects = new Collection<Project>('project', project => {
+  const { name, policies, default_policy, targets = [] } = project
   const needs = (to: Referent, next: string) => ({
     to,
     holder: () => ({ name: `project ${name}`, next }),
@@ -49,6 +52,9 @@ export const projects = new Collection<Project>('project', ({ name, policies, ta
   return [
     ...(policies ?? []).map(key =>
       needs({ kind: 'policy', key }, `shoal project set ${name} --policy POLICY`),
+    ),
+    ...(default_policy ? [default_policy] : []).map(key =>
+      needs({ kind: 'policy', key }, `shoal project set ${name} --default-policy none`),
     ),
     // Its tokens would otherwise get a later target of this name.
     ...targets.map(key => {
@@ -64,12 +70,12 @@ export function keepsDeleted(project: Project): boolean {
 }
 
 /**
- * Returns the project `name`.
+ * Returns the project `name`, if its prefix begins with `within`.
  * @throws ShoalError `not_found`.
  */
-export function findProject(state: ClusterState, name: string): Project {
+export function findProject(state: ClusterState, name: string, within = ''): Project {
   const found = projects.get(state, name)
-  if (found) return found
+  if (found?.prefix.startsWith(within)) return found
   throw new ShoalError('not_found', `project ${name} does not exist`, {
     next: 'list the projects: shoal project list',
   })
@@ -79,4 +85,26 @@ export function findProject(state: ClusterState, name: string): Project {
 export function projectLookup(state: ClusterState): (name: string) => Project | undefined {
   const all = [...projects.all(state).values()]
   return name => all.find(one => name.startsWith(one.prefix))
+}
+
+/**
+ * Returns the project of a token's prefix. A prefix outside all projects follows the same rules: it counts as
+ * a project without limits, backup targets and images.
+ */
+export function projectOfToken(state: ClusterState, prefix: string): Project {
+  const sizes = { size_max: null, used_max: null, volumes_max: null, snapshots_max: null }
+  const unlimited = { name: `${prefix}*`, prefix, ...sizes, lock_max_ms: null, policies: null }
+  return projectLookup(state)(prefix) ?? unlimited
+}
+
+/** Returns what identifies a project in measurements, which a later one of its name must not get. */
+export function projectKey({ id, name }: Project): string {
+  return id === undefined ? `name ${name}` : String(id)
+}
+
+/** Returns the name of the policy that a project gives the new volume `name`, if it has a preference. */
+export function projectPolicyOf(state: ClusterState, name: string): string | null {
+  const { default_policy, policies } = projectLookup(state)(name) ?? {}
+  const id = default_policy ?? (policies?.length === 1 ? policies[0] : undefined)
+  return id === undefined ? null : policyName(state, id)
 }

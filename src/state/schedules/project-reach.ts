@@ -9,6 +9,7 @@ import { projectLookup } from '../documents/projects.ts'
 export interface Reach {
   /** The only project whose volumes it selects, or null. Release 1.1 has not written the field. */
   project?: string | null
+  all_projects?: boolean
   labels: readonly string[]
   policy: string | null
   /** The volumes that an admin has listed, which no tenant can join. */
@@ -37,15 +38,21 @@ export function reaches(
 /** Returns whether the schedule may select any volume called `name`, also a new one. */
 export function isWithinReach(state: ClusterState, schedule: Reach, name: string): boolean {
   if (schedule.project) return projectLookup(state)(name)?.name === schedule.project
-  if (schedule.volume_ids || !isExclusive(schedule)) return true
+  if (!avoidsTenants(schedule)) return true
   return !projectLookup(state)(name) && tokenPrefixOf(state, name) === undefined
+}
+
+/** Returns whether a schedule passes over the volumes of all tenants. */
+export function avoidsTenants(schedule: Reach): boolean {
+  const isNamed = schedule.project || schedule.all_projects || schedule.volume_ids
+  return !isNamed && isExclusive(schedule)
 }
 
 /**
  * Returns the prefix of a token that may change the volume called `name`, if there is one. An expired
  * token counts, because its holder has chosen the labels.
  */
-export function tokenPrefixOf({ api_tokens }: ClusterState, name: string): string | undefined {
+function tokenPrefixOf({ api_tokens }: ClusterState, name: string): string | undefined {
   return api_tokens.find(token => isTenantOf(token, name))?.scope?.prefix
 }
 
@@ -61,6 +68,6 @@ export function isTenantOf(
  * Returns whether a tenant would affect others by joining the schedule: one volume can stop a group, and a
  * selector reserves a target for certain volumes.
  */
-export function isExclusive({ group, target, labels, policy }: Reach): boolean {
+function isExclusive({ group, target, labels, policy }: Reach): boolean {
   return group || (target !== null && (labels.length > 0 || policy !== null))
 }

@@ -20,7 +20,7 @@ import {
 } from '../../data/state.ts'
 import { volumeWithId } from '../lookups.ts'
 import { hasUnacceptedGaps, reservedVolumes, volumeById } from '../sites.ts'
-import { reaches } from './project-reach.ts'
+import { avoidsTenants, reaches } from './project-reach.ts'
 
 /**
  * The most volumes in a group, which is the same as for a mirror. All of them pause their writes
@@ -46,6 +46,11 @@ export interface NamedSchedule extends Timing {
   kept_ids?: number[]
   /** The project whose volumes the schedule selects. Release 1.1 has not written the field. */
   project?: string | null
+  /**
+   * Whether backups by a selector include the volumes of all projects. If it is absent they do not, and the
+   * status warns of a volume that is left without backups.
+   */
+  all_projects?: boolean
   /**
    * The tiers of the retention. The first tier keeps everything, and each further one the first of
    * each of its periods.
@@ -328,5 +333,13 @@ export function followPolicyRename(state: ClusterState, from: string, to: string
     namedSchedules(state)
       .filter(one => one.policy === from)
       .map(one => schedules.write(state, one.name, { ...one, policy: to })),
+  )
+}
+
+/** Returns the volumes that match the selector of a schedule, and that it leaves out as those of tenants. */
+export function skippedVolumes(state: ClusterState, schedule: NamedSchedule): VolumeRecord[] {
+  if (!avoidsTenants(schedule)) return []
+  return protectableVolumes(state).filter(
+    one => matchesSelector(state, schedule, one) && !reaches(state, schedule, one),
   )
 }

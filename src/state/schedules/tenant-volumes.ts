@@ -4,19 +4,8 @@ import { ShoalError } from '../../common/errors.ts'
 import type { Command } from '../../data/command.ts'
 import { writeCommands } from '../../data/documents.ts'
 import type { ApiTokenRecord, ClusterState } from '../../data/state.ts'
-import { isExclusive, isTenantOf, isWithinReach } from './project-reach.ts'
-import {
-  type NamedSchedule,
-  namedSchedules,
-  scheduleWrites,
-  selectedVolumes,
-  selects,
-} from './records.ts'
-
-/** Returns whether a schedule passes over the volumes of all tenants. */
-export function avoidsTenants(schedule: NamedSchedule): boolean {
-  return !schedule.project && !schedule.volume_ids && isExclusive(schedule)
-}
+import { avoidsTenants, isTenantOf, isWithinReach } from './project-reach.ts'
+import { namedSchedules, scheduleWrites, selectedVolumes, selects } from './records.ts'
 
 /**
  * Returns the batch that closes one schedule of an earlier release to the further volumes of tenants, or
@@ -46,7 +35,9 @@ export function refuseIfUnscheduling(
     if (!lost) continue
     throw new ShoalError('refused', `${lost.name} would drop out of schedule ${schedule.name}`, {
       why: 'the token could add any of its volumes to that schedule, which therefore passes over them',
-      next: `shoal project create NAME --prefix ${token.scope.prefix}; then add such a schedule with --project NAME`,
+      next: schedule.group
+        ? `shoal project create NAME --prefix ${token.scope.prefix}; then add such a schedule with --project NAME`
+        : 'first add that schedule again with --all-projects',
     })
   }
 }

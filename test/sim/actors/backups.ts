@@ -316,6 +316,7 @@ export class Backups implements Workload, BackupPromises {
     const named = {
       name: 'all',
       labels: ['protect'],
+      all_projects: false,
       keep: [{ period_ms: every_ms, count }],
       group,
     }

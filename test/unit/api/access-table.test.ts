@@ -23,20 +23,18 @@ const adminOnly = [
   /^cluster\.(init|join|leave|token|recover.*|set|upgrade)$/,
   /^(authority\.(begin|finish|cancel)|peer\.exposure)$/,
   /^(token\.(create|list|renew|revoke.*)|project\.(create|set|delete))$/,
-  /^(disk\.(add|check_add|replace|scan|remove)|peer\.remove|policy\.(create|delete)|volume\.(bench|recover))$/,
+  /^(disk\.(add|check_add|replace|scan|remove)|peer\.remove)$/,
+  /^(policy\.(create|delete)|volume\.(bench|recover))$/,
   /^peer\.set_access$/,
   /^(qualify\.|import\.download)/,
 ]
 /** What a token of a project may use that names no volume. */
 const unnamed = `token.whoami sign_in.end version.show peer.list peer.show policy.list policy.show
-  capacity.show project.show export.show device.show
+  capacity.show project.show project.contents stats.show export.show device.show
   project.list volume.list volume.list_deleted task.list task.show task.cancel
   device.list export.list
   event.list history.list backup.status transfer.hold transfer.end channel.wait
   host.list named_schedule.list apply.lock apply.unlock identity.list`.split(/\s+/)
-
-/** What the operator of a project may use, although other operators may not. */
-const byProject = /^(transfer\.|channel\.wait|snapshot\.digest)/
 
 const [policy, target] = ['default', 't']
 /** The other operations of such a token, each with input that names the volume `v` at every place. */
@@ -46,6 +44,8 @@ const named: Record<string, (v: string) => { query?: string; body?: object; path
   'volume.blank': path => [{ path }],
   'volume.io': path => [{ path }],
   'volume.space': path => [{ path }],
+  'volume.snapshots': path => [{ path }],
+  'trend.io': v => [{ query: `volume=${v}` }],
   'volume.set': path => [{ path, body: { shared: true } }],
   'volume.set_policy': path => [{ path, body: { policy } }],
   'volume.set_thick': path => [{ path, body: { thick: true } }],
@@ -189,7 +189,7 @@ test('every route admits the kinds of token that the table lists, and no others'
       // Forwarding follows the authorization, so the unknown peer keeps the request from running.
       const [status] = await send(line, { ...bearer(token), 'shoal-peer': 'none' })
       const isInScope = !isScoped || role === 'mirror' || unnamed.includes(name) || name in named
-      const isGranted = isScoped && role === 'operator' && byProject.test(name)
+      const isGranted = role === 'operator' && name === 'channel.wait'
       const expected = (included[role].includes(required) || isGranted) && isInScope ? 404 : 403
       if (status !== expected) wrong.push(`${line} as ${kind}: ${status}`)
     }

@@ -157,17 +157,16 @@ test("one project's jobs leave room for another's", () => {
   )
 })
 
-test("only a project's operator has transfers, and only its own, in a limited number", async () => {
+test('every operator has transfers, and that of a project only its own, in a limited number', async () => {
   const send = (api: ApiClient, volume: string) =>
     api.call('transfer.send', { body: { volume, from: null, to: 's' } })
   const end = (api: ApiClient, id: string) =>
     api.call('transfer.end', { params: { id }, body: { complete: false } })
   for (const prefix of [null, 'deb']) {
     const body = { name: `other-${prefix}`, role: 'operator', prefix, ttl_ms: 1e11 } as const
-    await failure(
-      send(site.clientWith((await site.api.call('token.create', { body })).token), 'debian'),
-      'denied',
-    )
+    const other = site.clientWith((await site.api.call('token.create', { body })).token)
+    await end(other, (await send(other, 'debian')).id)
+    if (prefix !== null) await failure(send(other, 'lab-a'), 'denied')
   }
   const ids: string[] = []
   while (ids.length < transfersPerProjectMax) ids.push((await send(site.lab, 'lab-a')).id)

@@ -18,6 +18,15 @@ const fields = {
   volumes_max: is.orNone(count),
   snapshots_max: is.orNone(count),
   lock_max: is.orNone(is.durationOrZero),
+  iops_max: is.orNone(is.count()),
+  bandwidth_max: is.orNone(is.size),
+  read_iops_max: is.orNone(is.count()),
+  read_bandwidth_max: is.orNone(is.size),
+  write_iops_max: is.orNone(is.count()),
+  write_bandwidth_max: is.orNone(is.size),
+  burst: is.orNone(is.duration),
+  suspended: is.flag,
+  default_policy: is.orNone(is.name('policy')),
   policies: is.orNone(is.set(is.name('policy')), 'any'),
   keep_deleted: is.flag,
   targets: is.set(is.text),
@@ -42,12 +51,22 @@ export const projects = defineKind({
       volumes_max: one.volumes_max,
       snapshots_max: one.snapshots_max,
       lock_max: one.lock_max_ms,
+      iops_max: one.iops_max,
+      bandwidth_max: one.bandwidth_max,
+      read_iops_max: one.read_iops_max,
+      read_bandwidth_max: one.read_bandwidth_max,
+      write_iops_max: one.write_iops_max,
+      write_bandwidth_max: one.write_bandwidth_max,
+      burst: one.burst_ms,
+      suspended: one.suspended,
+      default_policy: one.default_policy,
       policies: one.policies,
       keep_deleted: one.keep_deleted,
       targets: one.targets,
       images: one.images,
     })),
-  references: ({ policies, targets = [] }) => [
+  references: ({ policies, default_policy, targets = [] }) => [
+    ['policy', default_policy ?? undefined],
     ...(policies ?? []).map((name): [string, string] => ['policy', name]),
     ...targets.map((name): [string, string] => ['backup_target', name]),
   ],
@@ -55,11 +74,16 @@ export const projects = defineKind({
     run: () => api.call('project.create', { body: { name, prefix, ...limitsOf(limits) } }),
   }),
   change: ({ name }, changes, { api }) => ({
+    ...(changes.suspended && { risk: `fail the I/O of project ${name}` }),
     run: () => api.call('project.set', { params: { name }, body: limitsOf(changes) }),
   }),
   remove: ({ name }, { api }) => ({ run: () => api.call('project.delete', { params: { name } }) }),
 })
 
-function limitsOf({ lock_max, ...others }: Omit<Values<typeof fields>, 'name' | 'prefix'>) {
-  return { ...others, ...(lock_max !== undefined && { lock_max_ms: lock_max }) }
+function limitsOf({ lock_max, burst, ...others }: Omit<Values<typeof fields>, 'name' | 'prefix'>) {
+  return {
+    ...others,
+    ...(lock_max !== undefined && { lock_max_ms: lock_max }),
+    ...(burst !== undefined && { burst_ms: burst }),
+  }
 }

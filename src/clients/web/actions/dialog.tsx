@@ -16,16 +16,21 @@ const previewDelayMs = 350
 
 /**
  * Shows a button for each action that the session's role permits. With a `subject`, which screen
- * readers append to each label, they are the small buttons of a row.
+ * readers append to each label, they are the small buttons of a row. Elsewhere, or with `namesRoles`,
+ * a note names the role that the other actions need.
  */
 export function ActionButtons(props: {
   actions: (Action | false | null | undefined)[]
   subject?: string
   isPrimary?: boolean
+  namesRoles?: boolean
 }) {
   const session = useSession()
-  const offered = props.actions.filter((one): one is Action => !!one && session.may(one.role))
-  if (offered.length === 0) return null
+  const all = props.actions.filter((one): one is Action => !!one)
+  const offered = all.filter(one => session.may(one.role))
+  const denied =
+    (props.namesRoles ?? !props.subject) ? all.filter(one => !offered.includes(one)) : []
+  if (offered.length + denied.length === 0) return null
   const classOf = (action: Action, index: number) =>
     [
       props.subject && 'small',
@@ -43,6 +48,11 @@ export function ActionButtons(props: {
         >
           {action.label}
         </button>
+      ))}
+      {[...Map.groupBy(denied, one => one.role)].map(([role, actions]) => (
+        <span key={role} class="muted">
+          Needs the role {role}: {actions.map(one => one.label.toLowerCase()).join(', ')}
+        </span>
       ))}
     </span>
   )

@@ -10,6 +10,16 @@ type Project = Reply<'project.create'>
 
 const usedHint = 'Above it, nothing can be created or enlarged. No write fails.'
 
+const ioFields = [
+  ['iops_max', 'Requests per second of a volume', String],
+  ['bandwidth_max', 'Bytes per second of a volume', formatExactSize],
+  ['read_iops_max', 'Reads per second', String],
+  ['read_bandwidth_max', 'Bytes read per second', formatExactSize],
+  ['write_iops_max', 'Writes per second', String],
+  ['write_bandwidth_max', 'Bytes written per second', formatExactSize],
+  ['burst_ms', 'Burst', formatInterval],
+] as const
+
 /** Returns the form fields for the limits of a project. An empty field stands for no limit. */
 function limitFields(project?: Project): Field[] {
   const text = (value: number | null | undefined, format: (value: number) => string) =>
@@ -26,6 +36,11 @@ function limitFields(project?: Project): Field[] {
     { name: 'volumes_max', label: 'Volumes', initial: text(project?.volumes_max, String) },
     { name: 'snapshots_max', label: 'Snapshots', initial: text(project?.snapshots_max, String) },
     { name: 'lock_max_ms', label: 'Longest lock', initial: text(project?.lock_max_ms, lock) },
+    ...ioFields.map(([name, label, format]) => ({
+      name,
+      label,
+      initial: text(project?.[name], format),
+    })),
     { name: 'policies', label: 'Policies', initial: project?.policies?.join(', ') ?? '' },
   ]
   return fields.map(field => ({ ...field, placeholder: 'no limit', isOptional: true }))
@@ -87,6 +102,26 @@ export function editProject(project: Project): Action {
     run: async (client, form) => {
       await client.call('project.set', { params: { name }, body: limitsOf(form) })
       return `Changed the limits of ${name}`
+    },
+  }
+}
+
+/** Returns the console's action for `shoal project suspend`, or for `resume` if the project is suspended. */
+export function toggleSuspension({ name, suspended }: Project): Action {
+  const label = suspended ? 'Resume' : 'Suspend'
+  return {
+    label,
+    title: `${label} project ${name}`,
+    role: 'admin',
+    isDestructive: !suspended,
+    description: suspended
+      ? 'Its tokens and its volumes work again at once.'
+      : 'Its tokens are refused, and reads and writes of its volumes fail. Its data stays.',
+    confirm: () => (suspended ? null : name),
+    command: () => `shoal project ${label.toLowerCase()} ${name}`,
+    run: async client => {
+      await client.call('project.set', { params: { name }, body: { suspended: !suspended } })
+      return `${suspended ? 'Resumed' : 'Suspended'} project ${name}`
     },
   }
 }

@@ -224,7 +224,7 @@ export function VolumeBackups({ volume }: { volume: string }) {
       : []
   const hint = targets.length > 0 ? undefined : 'Add a target on the page Backups first.'
   return (
-    <Card title="Backups" aside={<ActionButtons subject={volume} actions={starts} />}>
+    <Card title="Backups" aside={<ActionButtons subject={volume} actions={starts} namesRoles />}>
       <Table
         query={query}
         columns={ownJobColumns}

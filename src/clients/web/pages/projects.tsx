@@ -2,14 +2,24 @@
 import type { ComponentChildren } from 'preact'
 import type { Reply } from '../../../api/contract.ts'
 import { formatInterval } from '../../../common/duration.ts'
+import { formatProjectLimits } from '../../../common/io-limits.ts'
 import { ActionButtons } from '../actions/dialog.tsx'
-import { createProject, deleteProject, editProject } from '../actions/projects.ts'
+import { createProject, deleteProject, editProject, toggleSuspension } from '../actions/projects.ts'
 import { takeSnapshots } from '../actions/snapshots.tsx'
 import { createVolume, deleteVolumes, resizeVolume } from '../actions/volumes.tsx'
 import { type Column, PagedTable } from '../components/table.tsx'
-import { Card, Facts, FillMeter, PageHeader, StateBadge } from '../components/ui.tsx'
-import { slowRefreshMs, useQuery, useSession } from '../data/hooks.ts'
+import {
+  BackLink,
+  Card,
+  Facts,
+  FillMeter,
+  PageHeader,
+  Pending,
+  StateBadge,
+} from '../components/ui.tsx'
+import { foundData, slowRefreshMs, useQuery, useSession } from '../data/hooks.ts'
 import { orDash, show } from '../data/text.ts'
+import { Snapshots } from './volume.tsx'
 
 type Project = Reply<'project.create'>
 
@@ -40,7 +50,9 @@ const projectColumns: Column<Project>[] = [
     cell: row => (
       <>
         {row.name}
-        <div class="muted">{row.prefix}*</div>
+        <div class="muted">
+          {row.prefix}*{row.suspended && ', suspended'}
+        </div>
       </>
     ),
   },
@@ -54,7 +66,10 @@ const projectColumns: Column<Project>[] = [
     header: 'Actions',
     class: 'buttons',
     cell: row => (
-      <ActionButtons subject={row.name} actions={[editProject(row), deleteProject(row)]} />
+      <ActionButtons
+        subject={row.name}
+        actions={[editProject(row), toggleSuspension(row), deleteProject(row)]}
+      />
     ),
   },
 ]
@@ -82,7 +97,7 @@ export function ProjectsPage() {
 }
 
 const volumeColumns: Column<Reply<'volume.show'>>[] = [
-  { header: 'Name', cell: row => row.name },
+  { header: 'Name', cell: row => <a href={`#/volumes/${row.name}`}>{row.name}</a> },
   { header: 'State', class: 'wide', cell: row => <StateBadge state={row.state} /> },
   { header: 'Policy', class: 'wide', cell: row => row.policy },
   { header: 'Size', class: 'number', cell: row => show.size(row.size) },
@@ -106,7 +121,9 @@ export function OwnProjectPage() {
   const project = projects?.find(one => prefix.startsWith(one.prefix))
   const policies = useQuery('policy.list', {}, slowRefreshMs).data?.map(one => one.name)
   const query = useQuery('volume.list', {}, slowRefreshMs)
-  const allowed = projects && (project?.policies ?? policies)
+  const permitted = project?.policies ?? policies
+  const preferred = project?.default_policy
+  const allowed = projects && permitted && [...new Set([preferred ?? [], permitted].flat())]
   return (
     <>
       <PageHeader title={project ? `Project ${project.name}` : `Volumes named ${prefix}*`}>
@@ -126,12 +143,30 @@ export function OwnProjectPage() {
   )
 }
 
+/** Shows one volume of the session's token, with its snapshots. */
+export function OwnVolumePage({ name }: { name: string }) {
+  const query = useQuery('volume.show', { params: { name } }, slowRefreshMs)
+  const volume = foundData(query)
+  return (
+    <>
+      <BackLink page="volumes" label="Volumes" />
+      <PageHeader title={name}>
+        <ActionButtons actions={[volume && takeSnapshots([name])]} isPrimary />
+      </PageHeader>
+      {volume ? <Snapshots volume={volume} /> : <Pending query={query} />}
+    </>
+  )
+}
+
 function ProjectUse({ project }: { project: Project }) {
   const { lock_max_ms: lockMs, used_by_snapshots, used_by_recycle_bin } = project
+  const backups = Object.values(project.backup_bytes)
   const facts = {
     ...Object.fromEntries(Object.entries(uses).map(([term, use]) => [term, use(project)])),
     'Used by snapshots': orDash(used_by_snapshots, show.size),
     'Used by recycle bin': orDash(used_by_recycle_bin, show.size),
+    Backups: backups.length > 0 && show.size(backups.reduce((sum, bytes) => sum + bytes)),
+    'I/O of each volume': formatProjectLimits(project) || false,
     'Longest lock': lockMs !== null && (lockMs === 0 ? 'none allowed' : formatInterval(lockMs)),
   }
   return (

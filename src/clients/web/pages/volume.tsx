@@ -23,7 +23,7 @@ import {
   Pending,
   StateBadge,
 } from '../components/ui.tsx'
-import { foundData, slowRefreshMs, useQuery, useStatus } from '../data/hooks.ts'
+import { foundData, slowRefreshMs, useQuery, useSession, useStatus } from '../data/hooks.ts'
 import { counted, orDash, sentence, show, showTiers, showTime } from '../data/text.ts'
 import { Target } from '../panels/iscsi.tsx'
 import { VolumeBackups } from './backups.tsx'
@@ -330,7 +330,9 @@ const snapshotColumns: Column<Snapshot>[] = [
   },
 ]
 
-function Snapshots({ volume }: { volume: Volume }) {
+/** Lists the snapshots of a volume, with their actions. */
+export function Snapshots({ volume }: { volume: Volume }) {
+  const { isScoped } = useSession()
   const page = { offset: useOffset(), limit: pageLength }
   const query = useQuery(
     'volume.snapshots',
@@ -340,7 +342,12 @@ function Snapshots({ volume }: { volume: Volume }) {
   return (
     <Card
       title="Snapshots"
-      aside={<ActionButtons subject={`of ${volume.name}`} actions={[limitSnapshots(volume)]} />}
+      aside={
+        <ActionButtons
+          subject={`of ${volume.name}`}
+          actions={[!isScoped && limitSnapshots(volume)]}
+        />
+      }
     >
       <Table
         query={query}

@@ -1,16 +1,22 @@
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
+import type { DocumentWrite } from '../../../data/command.ts'
 import { Collection } from '../../../data/documents.ts'
-import { type ClusterState, snapshotsOf } from '../../../data/state.ts'
+import { requireUpgrade } from '../../../data/level.ts'
+import { type ClusterState, policyName, snapshotsOf } from '../../../data/state.ts'
+import { backupUsages } from '../../../state/documents/backup-records.ts'
+import { type ProjectIo, projectIo, unlimitedIo } from '../../../state/documents/project-io.ts'
 import {
   findProject,
   keepsDeleted,
   type Project,
   type ProjectLimits,
+  projectKey,
   projects,
 } from '../../../state/documents/projects.ts'
 import { findPolicy, findSnapshot, findVolume } from '../../../state/lookups.ts'
+import { contentsOf, type ProjectContents } from './contents.ts'
 import { admitSuccessor, type GroupsOf, recordLeftovers } from './leftovers.ts'
 import { checkProjects } from './limits.ts'
 import {
@@ -24,12 +30,14 @@ import {
 } from './records.ts'
 
 /** The limits of a project, with its policies and images given by name instead of ID. */
-type NamedLimits = Omit<ProjectLimits, 'policies'> & {
-  policies: string[] | null
-  keep_deleted: boolean
-  targets: string[]
-  images: string[]
-}
+type NamedLimits = Omit<ProjectLimits, 'policies'> &
+  ProjectIo & {
+    default_policy: string | null
+    policies: string[] | null
+    keep_deleted: boolean
+    targets: string[]
+    images: string[]
+  }
 
 /** A project with its use. The measured sizes are null until the leader has reported them. */
 export interface ProjectView extends NamedLimits, ProjectCounts {
@@ -39,6 +47,8 @@ export interface ProjectView extends NamedLimits, ProjectCounts {
   used_by_snapshots: number | null
   used_by_recycle_bin: number | null
   used_by_reservations: number
+  /** What its backups take, by the name of their target. */
+  backup_bytes: Record<string, number>
   room: ProjectRoom
 }
 
@@ -75,6 +85,15 @@ export class Projects {
   }
 
   /**
+   * Returns all that belongs to a project. With a `prefix`, that must cover the whole project.
+   * @throws ShoalError `not_found`.
+   */
+  async contents(name: string, prefix: string | null): Promise<ProjectContents> {
+    const state = await this.#cluster.state()
+    return contentsOf(state, findProject(state, name, prefix ?? ''), this.#groupsOf(name))
+  }
+
+  /**
    * Creates a project, to which the existing volumes with its prefix belong at once.
    * @throws ShoalError `exists` if the name is taken; `conflict` if the prefix overlaps another, or if the
    *   project would get what a deleted one has left, unless it is to `adopt` that.
@@ -92,7 +111,7 @@ export class Projects {
       refuseCollision(state, identity)
       const id = (creations.get(state, 'all') ?? 0) + 1
       const writes = [
-        projects.write(state, name, { ...identity, id, ...defaults, ...withIds(state, limits) }),
+        ...limitWrites(state, { ...identity, id, ...defaults }, limits),
         creations.write(state, 'all', id),
         ...admitSuccessor(state, identity, { adopts: adopt, groupsOf: this.#groupsOf }),
       ]
@@ -103,10 +122,7 @@ export class Projects {
   /** Changes the given limits. One may be lower than the current use. @throws ShoalError `not_found`. */
   async set(name: string, limits: Partial<NamedLimits>): Promise<ProjectView> {
     return this.#cluster.change(state => ({
-      writes: projects.write(state, name, {
-        ...findProject(state, name),
-        ...withIds(state, limits),
-      }),
+      writes: limitWrites(state, findProject(state, name), limits),
       reply: ({ state }) => viewOf(state, findProject(state, name)),
     }))
   }
@@ -126,6 +142,7 @@ export class Projects {
         ...expired.map(one => ({ type: 'revoke_api_token', name: one.name }) as const),
         projects.write(state, name, undefined),
         projectSpaces.write(state, name, undefined),
+        projectIo.write(state, project.prefix, undefined),
         ...recordLeftovers(state, project, this.#groupsOf),
       ]
     })
@@ -164,17 +181,62 @@ function viewOf(state: ClusterState, project: Project): ProjectView {
   const { id: _, ...fields } = project
   return {
     ...fields,
+    ...unlimitedIo,
+    ...projectIo.get(state, project.prefix),
+    default_policy: project.default_policy ? policyName(state, project.default_policy) : null,
     policies: project.policies && allowed.map(one => one.name).sort(),
     ...countInProject(project, volumesOfProject(state, project)),
     used: space?.used ?? null,
     used_by_snapshots: space?.snapshots ?? null,
     used_by_recycle_bin: space?.recycled ?? null,
     used_by_reservations: account.unwritten,
+    backup_bytes: backupBytesOf(state, project),
     room: roomOf(state, project),
     keep_deleted: keepsDeleted(project),
     targets: project.targets ?? [],
     images: imagesOf(project, state),
   }
+}
+
+function backupBytesOf(state: ClusterState, project: Project): Record<string, number> {
+  const all = state.sites.targets.map(
+    ({ name }) => [name, backupUsages.get(state, name)?.bytes[projectKey(project)] ?? 0] as const,
+  )
+  return Object.fromEntries(all.filter(([, bytes]) => bytes > 0))
+}
+
+/**
+ * Returns the writes that give a project the named limits.
+ * @throws ShoalError `usage` for a default policy that it may not use; `unsupported` at the previous level.
+ */
+function limitWrites(
+  state: ClusterState,
+  project: Project,
+  limits: Partial<NamedLimits>,
+): DocumentWrite[] {
+  const given = Object.entries(limits).filter(([, value]) => value !== undefined)
+  const { io = [], others = [] } = Object.groupBy(given, ([key]) =>
+    key in unlimitedIo ? 'io' : 'others',
+  )
+  const next = { ...project, ...withIds(state, Object.fromEntries(others)) }
+  if (next.default_policy && next.policies?.includes(next.default_policy) === false) {
+    const name = policyName(state, next.default_policy)
+    throw new ShoalError(
+      'usage',
+      `project ${project.name} may not use its default policy ${name}`,
+      {
+        next: 'add that to --policy, or change --default-policy',
+      },
+    )
+  }
+  const record = projects.write(state, project.name, next)
+  if (io.length === 0) return [record]
+  const merged = { ...projectIo.get(state, project.prefix), ...Object.fromEntries(io) }
+  const unusual = Object.entries(merged).filter(([, value]) => value)
+  if (unusual.length === 0) return [record, projectIo.write(state, project.prefix, undefined)]
+  // The heads of the previous release would ignore the document.
+  requireUpgrade(state, 'limiting or suspending the I/O of a project')
+  return [record, projectIo.write(state, project.prefix, Object.fromEntries(unusual))]
 }
 
 function overlap(one: string, other: string): boolean {
@@ -183,12 +245,14 @@ function overlap(one: string, other: string): boolean {
 
 function withIds(
   state: ClusterState,
-  { policies, images, targets, ...others }: Partial<NamedLimits>,
+  { policies, default_policy, images, targets, ...others }: Partial<NamedLimits>,
 ) {
   const sorted = (ids: number[]) => [...new Set(ids)].sort((a, b) => a - b)
   const result: Partial<Project> = others
   if (policies !== undefined)
     result.policies = policies && sorted(policies.map(name => findPolicy(state, name).id))
+  if (default_policy !== undefined)
+    result.default_policy = default_policy === null ? null : findPolicy(state, default_policy).id
   if (images) result.images = sorted(images.map(name => findSnapshot(state, name).snapshot.id))
   if (targets) result.targets = [...new Set(targets)].sort()
   const unknown = targets?.find(name => !state.sites.targets.some(one => one.name === name))

@@ -62,6 +62,7 @@ export const StatsSchema = Model('Stats', {
       delay: Nullable(DelaySchema),
     }),
   ),
+  projects: Type.Array(Type.Object({ name: Type.String(), volumes: Type.Integer(), ...ioFields })),
   peers: Type.Array(
     Type.Object({
       name: Type.String(),

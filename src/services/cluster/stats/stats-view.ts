@@ -30,10 +30,14 @@ type Measured = VolumeActivity & { peer: string; interval: number }
 /** The highest finite bound of the latency buckets, in seconds. */
 const boundMax = 2 ** 24 / 1e6
 
-/** Computes the view from the replies of all peers. `peerOf` names the peer of a disk. */
+/**
+ * Computes the view from the replies of all peers. `peerOf` names the peer of a disk, and `projectOf` the
+ * project of a volume.
+ */
 export function statsView(
   reports: readonly PeerReport[],
   peerOf: (disk: number) => string = () => 'unknown',
+  projectOf: (volume: string) => string | undefined = () => undefined,
 ): StatsView {
   const replies = reports.flatMap(({ peer, activity }) => {
     if (!activity) return []
@@ -49,6 +53,11 @@ export function statsView(
       ...ioOf([one]),
       delay: delayOf(one.stages, peerOf),
     })),
+    projects: [...Map.groupBy(volumes, one => projectOf(one.name))].flatMap(([name, own]) =>
+      name === undefined
+        ? []
+        : { name, volumes: new Set(own.map(one => one.name)).size, ...ioOf(own) },
+    ),
     peers: replies.map(reply => ({
       name: reply.peer,
       volumes: reply.volumes.length,
@@ -72,15 +81,24 @@ export function volumeIo(
   reports: readonly PeerReport[],
   peerOf: (disk: number) => string,
 ): VolumeIo {
-  const own = reports.map(({ peer, activity }) => ({
+  const own = onlyVolumes(reports, one => one === name)
+  const { total, volumes, unreported } = statsView(own, peerOf)
+  return { ...total, delay: volumes.find(one => one.delay)?.delay ?? null, unreported }
+}
+
+/** Returns the reports with only the volumes whose names `isKept` accepts, and without the disks. */
+export function onlyVolumes(
+  reports: readonly PeerReport[],
+  isKept: (name: string) => boolean,
+): PeerReport[] {
+  return reports.map(({ peer, activity }) => ({
     peer,
     activity: activity && {
       ...activity,
-      volumes: activity.volumes.filter(one => one.name === name),
+      disks: [],
+      volumes: activity.volumes.filter(one => isKept(one.name)),
     },
   }))
-  const { total, volumes, unreported } = statsView(own, peerOf)
-  return { ...total, delay: volumes.find(one => one.delay)?.delay ?? null, unreported }
 }
 
 function diskLoads(peer: string, { disks, seconds }: Activity): DiskLoad[] {

@@ -5,10 +5,12 @@ import type { Clock } from '../../../common/clock.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { IoCounters } from '../../../data/protocol.ts'
 import { type ClusterState, type PeerRecord, peerName } from '../../../data/state.ts'
+import { projectLookup } from '../../../state/documents/projects.ts'
 import { isTrusted } from '../../../state/grants.ts'
 import { findVolume } from '../../../state/lookups.ts'
 import { type Activity, activityBetween } from './activity.ts'
 import {
+  onlyVolumes,
   type PeerReport,
   type StatsView,
   statsView,
@@ -44,14 +46,18 @@ export class Stats {
   }
 
   /**
-   * Measures all peers for `windowMs`. A peer that fails to reply is listed as unreported.
+   * Measures all peers for `windowMs`. A peer that fails to reply is listed as unreported. With a
+   * `prefix`, only the volumes whose names begin with it count.
    * @throws ShoalError if the cluster state cannot be read.
    */
-  async measure(windowMs: number): Promise<StatsView> {
+  async measure(windowMs: number, prefix: string | null = null): Promise<StatsView> {
     const state = await this.#cluster.state()
     const peers = state.peers.filter(peer => peer.state !== 'out' && isTrusted(peer))
-    const view = statsView(await this.#collect(peers, windowMs), diskOwners(state))
-    this.#latest = { view, atMs: this.#init.clock.monotonicMs() }
+    const all = await this.#collect(peers, windowMs)
+    const reports = prefix === null ? all : onlyVolumes(all, name => name.startsWith(prefix))
+    const projectOf = projectLookup(state)
+    const view = statsView(reports, diskOwners(state), name => projectOf(name)?.name)
+    if (prefix === null) this.#latest = { view, atMs: this.#init.clock.monotonicMs() }
     return view
   }
 

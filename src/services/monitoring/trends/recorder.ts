@@ -8,6 +8,7 @@ import type { Loops } from '../../../common/loop.ts'
 import { replaceFile } from '../../../common/os/replace-file.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { ClusterState, PeerRecord } from '../../../data/state.ts'
+import { findProject, projectKey, projects } from '../../../state/documents/projects.ts'
 import { findIntactVolume } from '../../../state/lookups.ts'
 import { attachedVolumes } from '../../../state/volume-subsets.ts'
 import type { CapacityReport } from '../../cluster/capacity/capacity.ts'
@@ -103,12 +104,13 @@ export class TrendRecorder {
   }
 
   /**
-   * Returns the recorded I/O in a range of time, for one volume or, with null, for the cluster.
-   * @throws ShoalError `not_found` for an unknown volume.
+   * Returns the recorded I/O in a range of time, for one volume, one project or the cluster.
+   * @throws ShoalError `not_found` for an unknown volume or project.
    */
-  async io(range: Range, volume: string | null) {
+  async io(range: Range, volume: string | null, project: string | null = null) {
     const state = await this.#init.cluster.state()
-    const id = volume === null ? null : findIntactVolume(state, volume).id
+    const ofProject = project === null ? null : projectKey(findProject(state, project))
+    const id = volume === null ? ofProject : findIntactVolume(state, volume).id
     return ioColumns((await this.#open(state)).series, range, id)
   }
 
@@ -143,8 +145,11 @@ export class TrendRecorder {
     const [stats, space] = await Promise.all([measure(ranges.hour.stepMs), this.#readSpace(state)])
     const attached = attachedVolumes(state)
     const volumeIds = new Map(attached.map(({ name, id }) => [name, id]))
+    const projectKeys = new Map(
+      [...projects.all(state)].map(([name, one]) => [name, projectKey(one)]),
+    )
     const { series } = await this.#open(state)
-    addSample(series, { timeMs: await cluster.nowMs(), stats, volumeIds, space })
+    addSample(series, { timeMs: await cluster.nowMs(), stats, volumeIds, projectKeys, space })
   }
 
   async #readSpace(state: ClusterState): Promise<Space | null> {

@@ -38,6 +38,8 @@ export interface Bucket {
   total: Totals
   /** The busiest volumes, by ID. */
   volumes: Record<number, Totals>
+  /** Every project with I/O, by `projectKey`. A bucket of release 2.0 lacks it. */
+  projects?: Record<string, Totals>
   /** Whether a volume with I/O is missing from `volumes`. */
   is_truncated: boolean
   /** The latest reading in the step. */
@@ -52,6 +54,8 @@ export interface Sample {
   timeMs: number
   stats: StatsView
   volumeIds: ReadonlyMap<string, number>
+  /** The same for the names of the projects. */
+  projectKeys?: ReadonlyMap<string, string>
   space: Space | null
 }
 
@@ -61,7 +65,8 @@ const firstLatency = ioFigures.indexOf('read_p99_us')
 const idle: Totals = ioFigures.map(() => 0)
 
 /** Adds a sample to every range, and drops the buckets that have left it. */
-export function addSample(series: Series, { timeMs, stats, volumeIds, space }: Sample): void {
+export function addSample(series: Series, sample: Sample): void {
+  const { timeMs, stats, volumeIds, projectKeys, space } = sample
   for (const [range, { spanMs, stepMs }] of Object.entries(ranges)) {
     const start_ms = timeMs - (timeMs % stepMs)
     // The second condition keeps the order if the cluster time is corrected backwards.
@@ -80,6 +85,12 @@ export function addSample(series: Series, { timeMs, stats, volumeIds, space }: S
     for (const volume of stats.volumes.filter(one => one.read.iops + one.write.iops > 0)) {
       const id = volumeIds.get(volume.name)
       if (id !== undefined) bucket.volumes[id] = added(bucket.volumes[id] ?? idle, volume)
+    }
+    for (const project of stats.projects.filter(one => one.read.iops + one.write.iops > 0)) {
+      const key = projectKeys?.get(project.name)
+      if (key === undefined) continue
+      bucket.projects ??= {}
+      bucket.projects[key] = added(bucket.projects[key] ?? idle, project)
     }
   }
 }
@@ -102,19 +113,23 @@ function keepBusiest(bucket: Bucket): void {
 /** A time series as columns of equal length. A null is a gap, which is not the same as no I/O. */
 export type Columns<Name extends string> = { time_ms: number[] } & Record<Name, (number | null)[]>
 
-/** Returns the mean rates and the highest latencies of the cluster, or of one volume. */
+/** Returns the mean rates and the highest latencies of the cluster, a volume's ID or a project's key. */
 export function ioColumns(
   series: Series,
   range: Range,
-  volume: number | null,
+  subject: number | string | null,
 ): Columns<(typeof ioFigures)[number]> {
   return columnsOf(series[range], ranges[range].stepMs, ioFigures, bucket => {
-    const unlisted = bucket.is_truncated ? null : idle
-    const totals = volume === null ? bucket.total : (bucket.volumes[volume] ?? unlisted)
     const figure = (total: number, i: number) =>
       i < firstLatency ? tenths(total / bucket.samples) : total || null
-    return totals?.map(figure) ?? []
+    return totalsOf(bucket, subject)?.map(figure) ?? []
   })
+}
+
+function totalsOf(bucket: Bucket, subject: number | string | null): Totals | null {
+  if (subject === null) return bucket.total
+  if (typeof subject === 'string') return bucket.projects?.[subject] ?? idle
+  return bucket.volumes[subject] ?? (bucket.is_truncated ? null : idle)
 }
 
 /**

@@ -5,7 +5,7 @@ import { ShoalError } from '../../../common/errors.ts'
 import { type ClusterState, isActive, isIntact, type VolumeRecord } from '../../../data/state.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
 import { inheritedLineages } from '../../../state/documents/backup-records.ts'
-import { projectLookup } from '../../../state/documents/projects.ts'
+import { type Project, projectLookup } from '../../../state/documents/projects.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
 import type { Entry } from './catalog.ts'
 import { writerOf } from './layout.ts'
@@ -14,11 +14,13 @@ import type { BackupSelector } from './selection.ts'
 /** Relates backups to the volumes and projects of one state. */
 export class Owners {
   readonly #state: ClusterState
+  readonly #projectOf: (name: string) => Project | undefined
   /** The volumes that were restored from a backup, by the lineage that they continue. */
   readonly #heirs: Map<string | null, VolumeRecord[]>
 
   constructor(state: ClusterState) {
     this.#state = state
+    this.#projectOf = projectLookup(state)
     const lineages = inheritedLineages.all(state)
     const heirs = [...lineages.keys()].flatMap(id => this.#intact(Number(id)) ?? [])
     this.#heirs = Map.groupBy(heirs, one => lineages.get(String(one.id))!)
@@ -38,14 +40,13 @@ export class Owners {
   /** Returns the backups that a token with this prefix may read. Null stands for any other caller. */
   readableWith(prefix: string | null, backups: Entry[]): Entry[] {
     if (prefix === null) return backups
-    const projectOf = projectLookup(this.#state)
-    const project = projectOf(prefix)
+    const project = this.#projectOf(prefix)
     const isWithin = (volume: VolumeRecord) => volume.name.startsWith(prefix)
     return backups.filter(backup => {
       const original = this.#original(backup)
       const isFiledWithin = backup.volume.startsWith(prefix)
       // A volume that is renamed into the project brings its backups, but not another project's data.
-      const wasInProject = backup.manifest?.project ?? projectOf(backup.volume)
+      const wasInProject = backup.manifest?.project ?? this.#projectOf(backup.volume)
       if (original) return isWithin(original) && (isFiledWithin || !wasInProject)
       if (!isFiledWithin) return false
       // A project from before release 3.0 has no ID, and neither have its earlier backups.
@@ -54,6 +55,12 @@ export class Owners {
         (this.#isOwn(backup) && backup.manifest?.project?.id === project.id)
       return isSameProject || this.#heirs.get(backup.lineage)?.some(isWithin)
     })
+  }
+
+  /** Returns the project that may read a backup, and pays for it. */
+  projectOf(backup: Entry): Project | undefined {
+    const project = this.#projectOf(this.#original(backup)?.name ?? backup.volume)
+    return project && this.readableWith(project.prefix, [backup]).length > 0 ? project : undefined
   }
 
   #original(backup: Entry): VolumeRecord | undefined {

@@ -1,6 +1,6 @@
 // The job that looks after one target between its backups (docs/internals/backups.md). It extends the locks
-// of the backups that are owed or pinned, also for deleted volumes, and saves the configuration of the
-// cluster.
+// of the backups that are owed or pinned, also for deleted volumes, saves the configuration of the
+// cluster, and measures what the projects use.
 import { hash } from 'node:crypto'
 import { ShoalError } from '../../../common/errors.ts'
 import { type BackupTargetRecord, type ClusterState, isActive } from '../../../data/state.ts'
@@ -18,6 +18,7 @@ import { backupsUnder, inheritedBackups, writtenBackups } from './history.ts'
 import { knownCatalog } from './pins.ts'
 import { keptBackups, rulesOfTerms } from './retention.ts'
 import type { Targets } from './targets.ts'
+import { isUsageDue, measureUsage } from './usage.ts'
 
 /** The share of their length that the locks must have left. With less, they are extended. */
 const leftShareMin = 0.75
@@ -41,7 +42,8 @@ export class TargetUpkeep {
       const lockMs = this.#dueLockMs(state, target)
       const savedMs = this.#dueSaveMs(state, target)
       const error = upkeeps.get(state, name)?.error ?? null
-      if ((lockMs ?? savedMs ?? error) === null) return []
+      const measures = isUsageDue(state, name)
+      if ((lockMs ?? savedMs ?? error) === null && !measures) return []
       return {
         id: `upkeep-${name}`,
         kind: 'upkeep',
@@ -53,6 +55,7 @@ export class TargetUpkeep {
         run: async ({ signal }) => {
           if (lockMs !== null) await this.#extend(target, lockMs, signal)
           if (savedMs !== null) await this.#save(target, savedMs)
+          if (measures) await measureUsage(this.#context.cluster, await this.#targets.open(name))
         },
       }
     })

@@ -12,19 +12,16 @@ import {
   obligationsAt,
   volumeNameOf,
 } from '../../../state/schedules/obligations.ts'
-import { reaches, tokenPrefixOf } from '../../../state/schedules/project-reach.ts'
 import {
   concernedVolumes,
-  matchesSelector,
   type NamedSchedule,
   namedSchedules,
-  protectableVolumes,
   scheduleKey,
   scheduleProgress,
   schedulesOf,
   selects,
+  skippedVolumes,
 } from '../../../state/schedules/records.ts'
-import { avoidsTenants } from '../../../state/schedules/tenant-volumes.ts'
 import type { HealthSource } from '../../cluster/health-source.ts'
 import { snapshotBudgetFindings } from './snapshot-budget.ts'
 
@@ -32,7 +29,7 @@ import { snapshotBudgetFindings } from './snapshot-budget.ts'
 export const scheduleHealth: HealthSource = ({ state, nowMs }) => [
   ...scheduleFindings(state, nowMs),
   ...snapshotBudgetFindings(state),
-  ...skippedVolumes(state),
+  ...skipFindings(state),
 ]
 
 /**
@@ -141,28 +138,31 @@ function selectorFindings(state: ClusterState, schedule: NamedSchedule): Finding
 }
 
 /**
- * Reports a volume without any backup schedule that one passes over, because it belongs to a tenant. It is
- * a notice, because a tenant could otherwise raise a warning by setting a label.
+ * Reports a volume without any backup schedule that one passes over, because it belongs to a tenant. The
+ * operator ends the warning by saying whether that schedule is meant for the projects.
  */
-function skippedVolumes(state: ClusterState): Finding[] {
-  const schedules = namedSchedules(state).filter(one => one.target !== null && avoidsTenants(one))
-  const [first, ...others] = schedules.flatMap(schedule =>
-    protectableVolumes(state)
-      .filter(one => matchesSelector(state, schedule, one) && !reaches(state, schedule, one))
+function skipFindings(state: ClusterState): Finding[] {
+  const undecided = namedSchedules(state).filter(
+    one => one.target !== null && one.all_projects === undefined,
+  )
+  const [first, ...others] = undecided.flatMap(schedule =>
+    skippedVolumes(state, schedule)
       .filter(volume => schedulesOf(state, volume).every(one => one.target === null))
-      .map(volume => ({ schedule: schedule.name, volume: volume.name })),
+      .map(volume => ({ schedule, volume: volume.name })),
   )
   if (!first) return []
   const { schedule, volume } = first
   const project = projectLookup(state)(volume)?.name
   const owner = project ? `project ${project}` : 'a token with a prefix'
-  const creation = `shoal project create NAME --prefix ${tokenPrefixOf(state, volume)}; then `
+  const remedy = schedule.group
+    ? `add such a schedule with --project ${project ?? 'NAME'}`
+    : 'add the schedule again with --all-projects'
   return [
     {
-      health: 'ok',
+      health: 'warn',
       code: 'schedule_skips_volume',
-      message: `${volume} is not backed up: the schedule "${schedule}" skips it, because it belongs to ${owner}${andMore(others)}`,
-      next: `${project ? '' : creation}add such a schedule with --project ${project ?? 'NAME'}`,
+      message: `${volume} is not backed up: the schedule "${schedule.name}" skips it, because it belongs to ${owner}${andMore(others)}`,
+      next: `${remedy}; or, to accept that, add it again with --no-all-projects`,
     },
   ]
 }

@@ -6,6 +6,7 @@ import { checkTiming, nextPeriodMs, type Timing, timingInUtc } from '../../../co
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
+import { requireUpgrade } from '../../../data/level.ts'
 import { type ClusterState, isActive } from '../../../data/state.ts'
 import { findProject } from '../../../state/documents/projects.ts'
 import { findVolume } from '../../../state/lookups.ts'
@@ -18,6 +19,7 @@ import {
   removalWrites,
   scheduleWrites,
   selectedVolumes,
+  skippedVolumes,
   titleOf,
   unitsOf,
 } from '../../../state/schedules/records.ts'
@@ -47,6 +49,8 @@ export interface NamedScheduleView extends NewSchedule {
   /** Set for the schedule of a single volume, or of a mirror. */
   kind?: 'own' | 'mirror'
   volumes: string[]
+  /** The volumes that match, and that it leaves out because they belong to projects. */
+  skipped?: string[]
   next_at: string
 }
 
@@ -133,6 +137,7 @@ function viewOf(state: ClusterState, schedule: NamedSchedule, nowMs: number): Na
     ...(listed && { only: listed.map(one => one.name) }),
     project: schedule.project ?? null,
     volumes: selectedVolumes(state, schedule).map(one => one.name),
+    skipped: skippedVolumes(state, schedule).map(one => one.name),
     next_at: nextAt(schedule, nowMs),
   }
 }
@@ -206,6 +211,7 @@ function checkSchedule(state: ClusterState, schedule: NamedSchedule): void {
   }
   if (policy !== null) choosePolicy(state, policy)
   if (schedule.project) findProject(state, schedule.project)
+  if (schedule.all_projects) requireUpgrade(state, 'a schedule for all projects')
   if (target === null) {
     refuseLongLock(state, lock_ms)
     checkSchedules([{ every_ms, keep: keep.map(one => [one.period_ms, one.count]), lock_ms }])
@@ -233,6 +239,11 @@ function checkFields(schedule: NamedSchedule): void {
     throw invalid(
       'invalid retention',
       'give the first tier the interval, and no tier a shorter one',
+    )
+  if (schedule.all_projects && (schedule.group || schedule.project))
+    throw invalid(
+      '--all-projects goes with neither --group nor --project',
+      'give each project a group of its own, with --project',
     )
   if (target !== null && lock_ms !== null)
     throw invalid('only snapshots can be locked', 'for backups, use a target with --immutable-for')

@@ -1,0 +1,52 @@
+// Lists everything that belongs to a project, as a pure function of the cluster state. `shoal project show`
+// prints it, and the removal of a project works through it.
+import type { Static } from 'typebox'
+import {
+  type ClusterState,
+  isActive,
+  isAttached,
+  isRecycled,
+  type PeerRecord,
+} from '../../../data/state.ts'
+import type { Project } from '../../../state/documents/projects.ts'
+import { allServices, serviceName, volumesOf } from '../../../state/exports/services.ts'
+import { namedSchedules } from '../../../state/schedules/records.ts'
+import { volumesOfProject } from './records.ts'
+import type { ContentsSchema } from './schemas.ts'
+
+/** The names of the objects that belong to a project, by their kind. */
+export type ProjectContents = Static<typeof ContentsSchema>
+
+/** Returns whether a restricted client, or a token for one, is granted the whole project. */
+export function hasGrant({ grants }: Pick<PeerRecord, 'grants'>, { prefix }: Project): boolean {
+  return (grants ?? []).some(({ scope }) => scope.type === 'prefix' && scope.prefix === prefix)
+}
+
+/** Returns what belongs to a project. `groups` may sign in to it. */
+export function contentsOf(
+  state: ClusterState,
+  project: Project,
+  groups: string[],
+): ProjectContents {
+  const names = (all: readonly { name: string }[]) => all.map(one => one.name).sort()
+  const isOwn = (name: string | undefined) => name?.startsWith(project.prefix) === true
+  const volumes = volumesOfProject(state, project)
+  const ids = new Set(volumes.map(one => one.id))
+  const readers = state.readers.filter(one => isOwn(one.name))
+  const targets = state.iscsi.targets.filter(one => ids.has(one.volume))
+  const isUsed = (one: (typeof volumes)[number]) =>
+    isAttached(one) || targets.some(target => target.volume === one.id)
+  const services = allServices(state).filter(one => volumesOf(one).some(id => ids.has(id)))
+  return {
+    volumes: names(volumes.filter(isActive)),
+    deleted_volumes: names(volumes.filter(isRecycled)),
+    in_use: [...new Set(names([...volumes, ...readers].filter(isUsed)))],
+    services: services.map(one => serviceName(state, one)).sort(),
+    mirrors: names(state.sites.mirrors.filter(one => one.volumes.some(id => ids.has(id)))),
+    schedules: names(namedSchedules(state).filter(one => one.project === project.name)),
+    tokens: names(state.api_tokens.filter(one => isOwn(one.scope?.prefix))),
+    hosts: names(state.iscsi.hosts.filter(one => isOwn(one.name))),
+    clients: names(state.peers.filter(one => hasGrant(one, project))),
+    sign_in_groups: groups,
+  }
+}
