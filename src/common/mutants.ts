@@ -48,6 +48,9 @@ export const mutants = {
   CopyResumesAfterLoss: 'a copy continues although its volume has lost data',
   ManualBackupExpires: 'a schedule deletes a backup that was taken by hand',
   RehearsalTakesOver: 'a rehearsed rebuild writes into the real target',
+  ImageDeleted: 'the backup of an image is deleted although those of a clone build on it',
+  ImageUnequal: 'a clone builds on a backup of its image that has other content than its snapshot',
+  ImageLocksEnd: 'the backup of a clone builds on one of its image whose locks end',
 } as const
 
 /** The name of a deliberate bug that a test can activate. */

@@ -11,6 +11,7 @@ export const workloads = [
   'shares',
   'services',
   'rebuild',
+  'clones',
 ] as const
 /** What else happens. See docs/internals/control-simulator.md. */
 export const features = [
@@ -52,8 +53,13 @@ export interface Plan {
 export const rounds = { short: 2, usual: 12 }
 
 const hourMs = 3_600_000
-const usualWorkloads = [...workloads.filter(one => one !== 'rebuild'), 'backups' as const]
+const usualWorkloads = [
+  ...workloads.filter(one => one !== 'rebuild' && one !== 'clones'),
+  'backups' as const,
+]
 const rebuildShare = 0.05
+/** The part of the seeds of `backups` that run `clones` instead. */
+const clonesShare = 0.12
 const shares: Record<Feature, number> = {
   faults: 0.8,
   clocks: 0.3,
@@ -90,8 +96,9 @@ export function planOf(seed: number, options: Options): Plan {
   const later = features.slice(5, 6).filter(has)
   const workload = named.length === 0 && dice.chance(rebuildShare) ? 'rebuild' : drawn
   const last = features.slice(6).filter(has)
+  const isOfClones = named.length === 0 && workload === 'backups' && dice.chance(clonesShare)
   return {
-    workload,
+    workload: isOfClones ? 'clones' : workload,
     features: new Set([...first, ...later, ...last]),
     rounds: options.rounds,
     periodMs: ['shares', 'services'].includes(workload) ? 0 : periodMs,

@@ -48,7 +48,7 @@ export const recordedSeeds: Record<Mutant, Recorded> = {
   OutlastsItsClaim: row(1, 'services,faults', 2, 'at-most-one'),
   RetriesAtOnce: row(2, 'services', 1, 'backs-off'),
   NeverRetries: row(2, 'services', 1, 'eventually-one'),
-  ReferencesUnchecked: row(12, 'tenant', 3, 'references'),
+  ReferencesUnchecked: row(15, 'tenant', 3, 'references'),
   ReadsForgotten: row(7, 'snapshots,tenant', 3, 'project-limit'),
   RollbackIgnoresLaterBackups: row(40, 'backups', 6, 'restore-differs'),
   LimitPerVolume: row(1, 'rebuild', 1, 'limit'),
@@ -60,6 +60,9 @@ export const recordedSeeds: Record<Mutant, Recorded> = {
   CopyResumesAfterLoss: row(15, 'mirrors,losses', 3, 'copy-differs'),
   ManualBackupExpires: row(4, 'backups', 12, 'retention'),
   RehearsalTakesOver: row(1, 'rebuild', 3, 'rehearsal'),
+  ImageDeleted: row(2, 'clones', 4, 'image-deleted'),
+  ImageUnequal: row(1, 'clones', 4, 'backup-differs'),
+  ImageLocksEnd: row(1, 'clones', 6, 'backup-unlocked'),
 }
 
 /** A change of the product shifts the traces, so the seeds that follow a recorded one count too. */

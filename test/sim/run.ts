@@ -10,6 +10,7 @@ import { Dice } from '../helpers/dice.ts'
 import { followAdvice } from './actors/advice.ts'
 import { Backups } from './actors/backups.ts'
 import { Chores } from './actors/chores.ts'
+import { Clones } from './actors/clones.ts'
 import { Faults } from './actors/faults.ts'
 import { Losses } from './actors/losses.ts'
 import { Mirrors } from './actors/mirrors.ts'
@@ -43,6 +44,7 @@ const workloadTypes: Record<WorkloadName, new (stage: Stage) => Workload> = {
   shares: Shares,
   services: Services,
   rebuild: Rebuild,
+  clones: Clones,
 }
 /** How often the operator follows the findings at the end. Locks can make that take several intervals. */
 const adviceRoundsMax = 12

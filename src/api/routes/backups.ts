@@ -145,6 +145,9 @@ const BackupSchema = Model('Backup', {
     }),
   ),
   project: Nullable(Type.String({ description: 'the project that its volume was in' })),
+  builds_on: Nullable(
+    Type.String({ description: 'the backup of the image, if this one of a clone needs it' }),
+  ),
   pinned: Type.Boolean(),
   expired: Type.Boolean({
     description:
@@ -600,6 +603,13 @@ export const backupRoutes = {
       summary: 'Start to restore a backup, by default the newest, into a volume or a snapshot',
       body: Type.Object({
         ...selector,
+        at_ms: Type.Optional(
+          Type.Integer({
+            minimum: 0,
+            maximum: 8e15,
+            description: 'take the newest backup of this time or earlier, in Unix ms',
+          }),
+        ),
         name: Type.String({
           maxLength: 255,
           description: 'a new volume, or VOLUME@NAME for a new snapshot of a detached one',

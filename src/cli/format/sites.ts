@@ -81,7 +81,10 @@ export function backupColumns(isExact: boolean): Column<Reply<'backup.list'>[num
   return [
     { header: 'name', value: row => row.name },
     { header: 'taken', value: row => formatTime(row.taken_at) },
-    { header: 'kind', value: row => (row.sequence === 0 ? 'full' : 'incremental') },
+    {
+      header: 'kind',
+      value: row => (row.sequence > 0 ? 'incremental' : row.builds_on ? 'clone' : 'full'),
+    },
     { header: 'size', value: row => formatSizeCell(row.size, isExact), align: 'right' },
     { header: 'stored', value: row => formatSizeCell(row.stored, isExact), align: 'right' },
     {
@@ -93,6 +96,7 @@ export function backupColumns(isExact: boolean): Column<Reply<'backup.list'>[num
     { header: 'cluster', value: row => (row.own ? 'this' : (row.cluster ?? 'unknown')) },
     { header: 'volume', value: row => row.owner ?? 'gone' },
     { header: 'project', value: row => row.project ?? '', isWide: true },
+    { header: 'builds on', value: row => row.builds_on ?? '', isWide: true },
     { header: 'consistency', value: row => (row.frozen ? 'frozen' : 'crash'), isWide: true },
     { header: 'group', value: row => (row.group_size ? `of ${row.group_size}` : ''), isWide: true },
     { header: 'signed', value: row => (row.signed ? 'yes' : 'no'), isWide: true },

@@ -42,7 +42,7 @@ export class GroupRestore {
    *   errors of `chooseGroup` and of a restore.
    */
   async start(wanted: GroupSelector, cluster: string | null): Promise<VolumeRestore[]> {
-    const backups = await listBackups(this.#api, wanted.target, cluster)
+    const backups = await listBackups(this.#api, wanted.target, cluster, this.#options.at_ms)
     const selector = await this.#underFiledName(wanted, backups)
     const isNewest = selector.snapshot === null
     const writers = writersOf(backups.filter(one => one.volume === selector.volume))
@@ -52,14 +52,14 @@ export class GroupRestore {
     }
     const members = chooseGroup(backups, selector, this.#options.skip_damaged)
     if (isNewest && this.#options.rollback) await this.#refuseChangedGroup(backups, members)
-    const all = (await this.#rollBackTogether(members)) ?? (await this.#startEach(members))
     const later = isNewest ? laterThanGroup(backups, members) : undefined
-    const warning = later && `${later.name} is newer, but belongs to no complete and intact group`
+    if (later) throw skippedBackupError(later, members[0]!, this.#options.rollback === true)
+    const all = (await this.#rollBackTogether(members)) ?? (await this.#startEach(members))
     const names = formerMembers(backups, members)
       .map(one => one.volume)
       .join(', ')
     const omission = names && `earlier backups of the group also had ${names}, which this one lacks`
-    all[0] = warned(warned(all[0]!, warning), omission)
+    all[0] = warned(all[0]!, omission)
     return all
   }
 
@@ -158,6 +158,14 @@ function outdatedGroupError(alone: Backup, chosen: Backup): ShoalError {
   return new ShoalError('conflict', `${volume} was backed up alone after the last group backup`, {
     why: `${name} is newer than ${chosen.name}; the other volumes may have left the group`,
     next: `to roll all back to the older backup: shoal backup restore ${chosen.name} --group --rollback; to roll back only ${volume}: shoal backup restore ${name} ${volume} --rollback`,
+  })
+}
+
+/** Returns the error for a restore of the group backup `chosen`, which can be far older than `later`. */
+function skippedBackupError(later: Backup, chosen: Backup, isRollback: boolean): ShoalError {
+  return new ShoalError('conflict', `the last complete group backup is from ${chosen.taken_at}`, {
+    why: `${later.name} is newer, but belongs to no complete and intact group`,
+    next: `to restore the older one: shoal backup restore ${chosen.name} --group${isRollback ? ' --rollback' : ''}`,
   })
 }
 

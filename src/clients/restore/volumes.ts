@@ -16,6 +16,8 @@ export interface RestoreOptions {
   skip_damaged: boolean
   with_settings?: boolean
   rollback?: boolean
+  /** A time in ms since the Unix epoch. Backups that were taken later do not count. */
+  at_ms?: number
   /** The suffix that is appended to the name of each original volume to name its restored copy. */
   suffix: string
 }
@@ -45,7 +47,7 @@ export async function startRestores(
   cluster: string | null,
   options: RestoreOptions,
 ): Promise<VolumeRestore[]> {
-  const backups = await listBackups(api, target, cluster)
+  const backups = await listBackups(api, target, cluster, options.at_ms)
   const { restores } = await api.call('backup.status')
   const all: VolumeRestore[] = []
   for (const { backup, skip, warning } of chooseAll(backups)) {
@@ -79,12 +81,19 @@ export async function listBackups(
   api: ApiClient,
   target: string,
   cluster: string | null,
+  atMs = Infinity,
 ): Promise<Backup[]> {
-  const backups = await api.call('backup.list', { params: { name: target } })
+  const all = await api.call('backup.list', { params: { name: target } })
+  // The time of a backup whose manifest is damaged is unknown.
+  const backups = all.filter(one => one.taken_at === null || Date.parse(one.taken_at) <= atMs)
   if (backups.length > 0) return cluster === null ? backups : writtenBy(backups, cluster)
-  throw new ShoalError('not_found', `${target} has no backups`, {
-    next: 'check its address: shoal backup status',
-  })
+  throw new ShoalError(
+    'not_found',
+    `${target} has no backups${all.length > 0 ? ' of that time' : ''}`,
+    {
+      next: 'check its address: shoal backup status',
+    },
+  )
 }
 
 /**

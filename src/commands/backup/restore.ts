@@ -7,6 +7,7 @@ import { followJob } from '../../cli/follow-job.ts'
 import { formatRebuild } from '../../cli/format/cluster-restore.ts'
 import { formatRanges } from '../../cli/format/sites.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
+import { parsePastTime } from '../../cli/parse/past-time.ts'
 import { markSuffix, parseBackupName, suffixFlag } from '../../cli/parse/site-flags.ts'
 import { GroupRestore, groupRollbackError } from '../../clients/restore/group.ts'
 import {
@@ -17,6 +18,7 @@ import {
   startRestores,
   type VolumeRestore,
 } from '../../clients/restore/volumes.ts'
+import { systemClock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { renderTable } from '../../common/text/table.ts'
 
@@ -43,7 +45,7 @@ export default class BackupRestore extends ShoalCommand {
     '<%= config.bin %> backup restore offsite --cluster --take-over --first db0,db0-log',
     '<%= config.bin %> backup restore offsite/db0 db0-restored --wait',
     '<%= config.bin %> backup restore offsite/db0@backup-20300131-020000-3fa8 db0-january',
-    '<%= config.bin %> backup restore offsite/db0 db0 --rollback --wait',
+    '<%= config.bin %> backup restore offsite/db0 db0 --rollback --at yesterday --wait',
     '<%= config.bin %> backup restore offsite/db0 db0@from-backup',
     '<%= config.bin %> backup restore offsite/data --group --suffix -restored --wait',
     '<%= config.bin %> backup restore offsite --all --with-settings --wait',
@@ -61,6 +63,12 @@ export default class BackupRestore extends ShoalCommand {
     cluster: Flags.boolean({
       description: 'rebuild a lost cluster: its configuration, volumes, schedules and exports',
       exclusive: ['group', 'rollback', 'suffix'],
+    }),
+    at: Flags.string({
+      description:
+        'use the newest backup of this time or earlier: "2030-01-31 14:00", 2030-01-31, yesterday, or an age such as 6h',
+      helpValue: 'TIME',
+      exclusive: ['cluster'],
     }),
     'dry-run': Flags.boolean({
       char: 'n',
@@ -104,7 +112,8 @@ export default class BackupRestore extends ShoalCommand {
     }),
     decrypt: decryptFlag,
     policy: Flags.string({
-      description: 'policy of the new volume (default: the policy named default)',
+      description:
+        'policy of the new volume (default: that of its project, or the policy named default)',
       helpValue: 'NAME',
     }),
     'skip-damaged': Flags.boolean({
@@ -129,6 +138,7 @@ export default class BackupRestore extends ShoalCommand {
       skip_damaged: flags['skip-damaged'],
       ...(flags['with-settings'] && { with_settings: true }),
       ...(flags.rollback && { rollback: true }),
+      ...(flags.at !== undefined && { at_ms: parsePastTime(flags.at, systemClock.nowMs()) }),
     }
     const cluster = flags['from-cluster'] ?? null
     const forEach = { ...options, suffix: flags.suffix ?? '' }

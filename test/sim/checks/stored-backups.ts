@@ -13,6 +13,7 @@ interface Manifest {
   sequence: number
   identity: string
   from: string | null
+  image?: { volume: string; chain: string }
   parts: Record<string, string>
 }
 
@@ -78,6 +79,11 @@ export class StoredBackups {
     return lost
   }
 
+  /** Returns whether the bucket has the manifest of a backup, and so lists it. */
+  isListed({ manifest }: StoredBackup): boolean {
+    return Boolean(this.#versions.get(nameOf(manifest, manifest.identity))?.size)
+  }
+
   /** Returns the time until which every object that an intact backup needs is locked. */
   lockEndMs(backup: StoredBackup): number {
     const endOf = (name: string) =>
@@ -86,12 +92,13 @@ export class StoredBackups {
   }
 
   #complete(manifest: Manifest): StoredBackup {
-    const find = (identity: string | null) =>
-      this.all.find(
-        one => nameOf(one.manifest, one.manifest.identity) === nameOf(manifest, identity),
-      )
-    const [base, capture] = [find(manifest.from), this.#ledger.captures.get(manifest.identity)!]
-    const known = find(manifest.identity)
+    const find = (name: string) =>
+      this.all.find(one => nameOf(one.manifest, one.manifest.identity) === name)
+    const [base, capture] = [
+      find(baseNameOf(manifest)),
+      this.#ledger.captures.get(manifest.identity)!,
+    ]
+    const known = find(nameOf(manifest, manifest.identity))
     const backup = known ?? { manifest, capture, base, isIntact: false, damage: base?.damage }
     if (known) known.manifest = manifest
     else this.all.push(backup)
@@ -110,7 +117,7 @@ export class StoredBackups {
   #namesOf({ manifest, base }: StoredBackup): string[] {
     const own = [nameOf(manifest, manifest.identity), ...partsOf(manifest)]
     if (manifest.from === null) return own
-    return [...own, ...(base ? this.#namesOf(base) : [nameOf(manifest, manifest.from)])]
+    return [...own, ...(base ? this.#namesOf(base) : [baseNameOf(manifest)])]
   }
 
   #blocksOf({ manifest, base }: StoredBackup): Blocks {
@@ -120,6 +127,10 @@ export class StoredBackups {
     })
     return new Map([...(base ? this.#blocksOf(base) : []), ...own])
   }
+}
+
+function baseNameOf(manifest: Manifest): string {
+  return nameOf((manifest.sequence === 0 && manifest.image) || manifest, manifest.from)
 }
 
 function partsOf(manifest: Manifest): string[] {

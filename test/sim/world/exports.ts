@@ -50,6 +50,11 @@ export class Connection {
   changes(base: string | null | undefined): Blocks {
     const { state, storage } = this.#process.peer.cluster
     const { volume, layer } = this.#source()
+    if (base === '@origin') {
+      if (!volume.parent) throw new IoError('the volume is no clone')
+      const own = storage.read(state, { ...volume, parent: null }, layer)
+      return new Map([...own].sort(([a], [b]) => a - b))
+    }
     const since = volume.tree.snapshots.find(one => one.name === base && one.state === 'sealed')
     if (base && !since) throw new IoError(`there is no snapshot ${base}`)
     const blocks = [...storage.read(state, volume, layer, since?.layer)]

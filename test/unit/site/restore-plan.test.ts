@@ -22,7 +22,16 @@ function randomRanges(dice: Dice): Range[] {
 function linkAt(sequence: number): Link {
   const starts = offsets.filter(offset => offset % partLength === 0)
   const parts = starts.map(start => ({ start, end: start + partLength }) as Part)
-  return { sequence, manifest: null, isSigned: false, identity: '', parts, gaps: [], extras: [] }
+  return {
+    at: { volume: 'v', chain: 'c', sequence },
+    sequence,
+    manifest: null,
+    isSigned: false,
+    identity: '',
+    parts,
+    gaps: [],
+    extras: [],
+  }
 }
 
 test('a plan gives every wanted byte its newest data, and exact lists make it minimal', async () => {

@@ -10,7 +10,7 @@ import { systemRandom } from '../../../common/random.ts'
 import { type ClusterState, peerName } from '../../../data/state.ts'
 import { type BackupExport, backupExports } from '../../../state/documents/backup-exports.ts'
 import { nbdUri } from '../../volume/nbd-uri.ts'
-import type { Archive, Chain } from '../backups/archive.ts'
+import { type Archive, type Chain, linksOf } from '../backups/archive.ts'
 import type { Backups } from '../backups/backups.ts'
 import { DamageLog } from '../backups/damage.ts'
 import { type BackupId, fullName, idOf } from '../backups/layout.ts'
@@ -249,8 +249,8 @@ async function readableChain(archive: Archive, id: BackupId, damage: DamageLog):
   const chain = await archive.chain(id)
   await damage.addGaps(id, chain)
   const name = fullName(archive.name, id)
-  if (chain.links.some(link => !link.manifest)) throw damagedError(name, describeDamage(chain))
-  await refuseWrongContent(archive, id)
+  if (linksOf(chain).some(link => !link.manifest)) throw damagedError(name, describeDamage(chain))
+  await refuseWrongContent(archive, id, chain)
   return chain
 }
 

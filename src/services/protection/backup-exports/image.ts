@@ -3,7 +3,7 @@
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import type { BackupPart } from '../../../native.ts'
-import type { Archive, Chain } from '../backups/archive.ts'
+import { type Archive, type Chain, linksOf } from '../backups/archive.ts'
 import type { DamageLog } from '../backups/damage.ts'
 import type { BackupId } from '../backups/layout.ts'
 import { inParallel } from '../backups/objects.ts'
@@ -78,10 +78,11 @@ export class BackupImage {
 
   /** Loads the lists of changes of a chain that has all of its manifests. It downloads no part. */
   static async open(init: ImageInit): Promise<BackupImage> {
-    const { archive, id, chain } = init
-    const rangesMax = Math.ceil(listedRangesMax / chain.links.length)
-    const layers = await inParallel(chain.links.toReversed(), async link => {
-      const listed = mergeRanges((await archive.changes(id, link)).ranges, rangesMax)
+    const { archive } = init
+    const links = linksOf(init.chain)
+    const rangesMax = Math.ceil(listedRangesMax / links.length)
+    const layers = await inParallel(links.toReversed(), async link => {
+      const listed = mergeRanges((await archive.changes(link)).ranges, rangesMax)
       const sources = stepsOf(link).map(step => ({ ...step, ranges: clip(listed, step.range) }))
       return sources.filter(one => one.ranges.length > 0)
     })
@@ -126,7 +127,7 @@ export class BackupImage {
   }
 
   async #download(source: Source): Promise<void> {
-    const { archive, id, damage, clock, onDownload } = this.#init
+    const { archive, damage, clock, onDownload } = this.#init
     const { signal } = this.#closed
     const { link, part } = source
     signal.throwIfAborted()
@@ -134,7 +135,7 @@ export class BackupImage {
     const content = await archive.parts.load(link.identity!, part, signal)
     if (!content) {
       source.damagedUntilMs = clock.monotonicMs() + damagePauseMs
-      await damage.add({ ...id, sequence: link.sequence })
+      await damage.add(link.at)
       throw lostError(source)
     }
     if (signal.aborted) return content.part.close()

@@ -4,11 +4,13 @@ import { createHash } from 'node:crypto'
 import { ShoalError } from '../../../common/errors.ts'
 import { mutant } from '../../../common/mutants.ts'
 import type { Bucket, ObjectEntry } from './bucket.ts'
-import { catalogOf, type Entry, lostBackups, trustedNotes } from './catalog.ts'
+import { catalogOf, type Entry, imageKey, lostBackups, trustedNotes } from './catalog.ts'
 import {
   type BackupId,
   type Changes,
   chainPrefix,
+  claimsIn,
+  type ImageBackup,
   isDeletionNote,
   isFrom,
   type Manifest,
@@ -34,11 +36,16 @@ const damageName = 'damaged'
 
 const anyChanges: Changes = { exact: false, ranges: [[0, Number.MAX_SAFE_INTEGER]] }
 
+/** The most images beneath a chain. It exceeds the depth of any clone, and ends a forged circle. */
+const imagesMax = 16
+
 const ignore = async () => undefined
 const silent: Reporter = { rejected: ignore, missing: ignore, withheld: ignore, deleted: ignore }
 
 /** What the listing of a chain shows of one backup. The manifest is null if it is missing or damaged. */
 export interface Link extends Coverage {
+  at: Position
+  /** Its position in the chain. The backups of an image count from a negative number up to -1. */
   sequence: number
   manifest: Manifest | null
   isSigned: boolean
@@ -50,11 +57,28 @@ export interface Link extends Coverage {
 /** A chain up to one of its backups. `size` is that of the volume at its end, or 0 if it is unknown. */
 export interface Chain {
   links: Link[]
+  /** The backup on which the chain of a clone builds. */
+  image?: ImageBackup | undefined
+  /** The backups that `image` consists of, oldest first. */
+  inherited: Link[]
   size: number
-  /** Every manifest and every part exists. Their content has not been read. */
+  /** Every manifest and every part exists, also of the image. Their content has not been read. */
   isComplete: boolean
   /** Release 1.0 has found damage in it. */
   isMarked: boolean
+}
+
+/** Returns all backups that a restore of a chain reads, oldest first. */
+export function linksOf({ inherited, links }: Chain): Link[] {
+  return [...inherited, ...links]
+}
+
+/** What a deletion must ask before it removes anything. */
+export interface DeletionGuard {
+  /** Whether a job may claim one of the backups as its image at this moment. */
+  isContended: boolean
+  /** Throws to abandon the deletion. */
+  check(): Promise<void>
 }
 
 /** One backup target. It remembers the manifests that it has read, so use it for one job. */
@@ -108,15 +132,25 @@ export class Archive {
     await this.notes.add({ ...lost, sequence: (left?.sequence ?? -1) + 1 }, 'deleted')
   }
 
-  async #survey(volume: string | null, damaged: readonly Position[]) {
-    const folder = volume === null ? '' : `${volume}/`
+  /** `within` is a volume, `VOLUME/CHAIN`, or null for all. `depth` counts the images above it. */
+  async #survey(
+    within: string | null,
+    damaged: readonly Position[],
+    depth = 0,
+  ): Promise<{ entries: Entry[]; lost: BackupId[] }> {
+    const folder = within === null ? '' : `${within}/`
     const records = await this.manifests.read(`manifests/${folder}`)
     // A deletion is noted before it begins, so the notes are listed after the manifests.
     const notes = trustedNotes(await this.notes.list(`notes/${folder}`), records)
     const oldFulls = records.filter(one => one.id.sequence === 0 && isOfRelease1(one.manifest))
     const isMarked = await inParallel(oldFulls, one => this.#isMarked(one.id))
     const marked = oldFulls.filter((_, at) => isMarked[at]).map(one => one.id)
-    const entries = catalogOf({ records, notes, marked }, damaged, this.bucket)
+    const images = new Map<string, Entry>()
+    const named = depth < imagesMax ? records.flatMap(one => one.manifest?.image ?? []) : []
+    for (const chain of new Set(named.map(one => `${one.volume}/${one.chain}`)))
+      for (const one of (await this.#survey(chain, damaged, depth + 1)).entries)
+        if (one.manifest) images.set(imageKey(one.manifest), one)
+    const entries = catalogOf({ records, notes, marked, images }, damaged, this.bucket)
     return { entries, lost: lostBackups(entries, notes, this.objects.signer.hasKey) }
   }
 
@@ -142,7 +176,16 @@ export class Archive {
    * downloaded even if they are known, which shows whether they can still be read.
    * @throws ShoalError `refused` if the server withholds one of its manifests.
    */
-  async chain(end: BackupId, rereadFrom = 0): Promise<Chain> {
+  chain(end: BackupId, rereadFrom = 0): Promise<Chain> {
+    return this.#chain(end, rereadFrom, { depth: 0, sizeMin: 0 })
+  }
+
+  /** `sizeMin` is the size of a chain whose manifests are all lost. `depth` is as for `#survey`. */
+  async #chain(
+    end: BackupId,
+    rereadFrom: number,
+    { depth, sizeMin }: { depth: number; sizeMin: number },
+  ): Promise<Chain> {
     // A backup that was cancelled just as it completed may share its position with the next one.
     const isNeeded = (one: BackupId) =>
       one.sequence < end.sequence ||
@@ -154,7 +197,7 @@ export class Archive {
     const chosen = linkedRecords(records, end.sequence)
     const folders = Map.groupBy(entries, one => one.key.slice(0, partPrefix(end).length))
     const links: Link[] = []
-    let size = chosen.reduce((max, one) => Math.max(max, one?.manifest?.size ?? 0), 0)
+    let size = chosen.reduce((max, one) => Math.max(max, one?.manifest?.size ?? 0), sizeMin)
     for (let sequence = end.sequence; sequence >= 0; sequence--) {
       const { manifest = null, isSigned = false } = chosen[sequence] ?? {}
       const all = folders.get(partPrefix({ ...end, sequence })) ?? []
@@ -169,11 +212,36 @@ export class Archive {
       const used = new Map(coverage.parts.map(one => [one.key, one.bytes]))
       await this.objects.reject(own.filter(one => (used.get(one.key) ?? one.bytes) !== one.bytes))
       const extras = named.filter(one => !used.has(one.key))
-      links.unshift({ sequence, manifest, isSigned, identity, ...coverage, extras })
+      const at = { volume: end.volume, chain: end.chain, sequence }
+      links.unshift({ at, sequence, manifest, isSigned, identity, ...coverage, extras })
     }
-    const isComplete = links.every(link => link.manifest && link.gaps.length === 0)
+    const first = links.find(link => link.manifest)
+    const image = first?.manifest?.image
+    const inherited = image ? await this.#inherited(image, first.isSigned, depth) : []
+    const isComplete = [...inherited, ...links].every(
+      link => link.manifest && link.gaps.length === 0,
+    )
     const hasMark = entries.some(one => one.key === `${chainPrefix(end)}${damageName}`)
-    return { links, size, isComplete, isMarked: hasMark && isOfRelease1(links[0]!.manifest) }
+    const isMarked = hasMark && isOfRelease1(links[0]!.manifest)
+    return { links, image, inherited, size, isComplete, isMarked }
+  }
+
+  /**
+   * Lists the backups of an image. Unless the last is the one that the clone names, and as trustworthy, the
+   * image counts as lost: what is left of it could have any content, such as an earlier state.
+   */
+  async #inherited(image: ImageBackup, needsSignature: boolean, depth: number): Promise<Link[]> {
+    const { volume, chain, sequence, identity, size } = image
+    const found =
+      depth < imagesMax
+        ? await this.#chain(image, Infinity, { depth: depth + 1, sizeMin: size })
+        : null
+    const all = found ? linksOf(found) : []
+    const last = all.at(-1)
+    if (last?.manifest?.identity === identity && (last.isSigned || !needsSignature))
+      return all.map((link, at) => ({ ...link, sequence: at - all.length }))
+    const nothing = { manifest: null, isSigned: false, identity: null, parts: [], extras: [] }
+    return [{ at: { volume, chain, sequence }, sequence: -1, ...nothing, gaps: [[0, size]] }]
   }
 
   /** Lists those of the parts in `digests` that are stored for the snapshot `identity` of `size` bytes. */
@@ -213,12 +281,12 @@ export class Archive {
   }
 
   /**
-   * Returns the ranges that a backup in the chain of `end` writes. That may be any, unless its manifest confirms
+   * Returns the ranges that a backup writes. That may be any, unless its manifest confirms
    * the list: a reader would skip the parts that the list of another backup omits.
    */
-  async changes(end: Position, { sequence, manifest, identity }: Link): Promise<Changes> {
+  async changes({ at, manifest, identity }: Link): Promise<Changes> {
     if (manifest?.changes_sha256 === undefined) return anyChanges
-    const key = this.objects.suffixed(noteKey({ ...end, sequence }, `${identity}.changes.json`))
+    const key = this.objects.suffixed(noteKey(at, `${identity}.changes.json`))
     const object = await this.objects.load({ key }).catch(thrown => refusalIn(thrown) && null)
     const text = object?.text() ?? ''
     const found = sha256(text) === manifest.changes_sha256 ? parseChanges(text) : null
@@ -239,22 +307,25 @@ export class Archive {
 
   /**
    * Deletes the backups of a chain from `sequence` on. The manifests go first, newest first.
-   * @throws ShoalError `refused` if one of them has just been pinned.
+   * @throws ShoalError `refused` if one of them has just been pinned; the errors of `guard`.
    */
-  async deleteFrom(start: Position): Promise<void> {
+  async deleteFrom(start: Position, guard?: DeletionGuard): Promise<void> {
     const records = await this.manifests.read(`manifests/${start.volume}/`)
     const left = records.filter(one => !isFrom(one.id, start))
     const listed = left.flatMap(one => one.manifest?.previous ?? [])
     const note = async () => {
       const isListed = listed.some(one => isFrom({ ...start, ...one }, start))
-      if (isListed) await this.notes.add(start, 'deleted')
+      if (isListed || guard?.isContended) await this.notes.add(start, 'deleted')
     }
     // A full target has room for the note only afterwards.
     const isNoted = await note().then(
       () => true,
       () => false,
     )
-    await this.#yieldToPin(start, records)
+    await this.#yieldToNotes(start, records, guard).catch(async thrown => {
+      if (thrown.code === 'refused') await this.notes.remove(start, text => text === 'deleted')
+      throw thrown
+    })
     const keysOf = async (prefix: string, from: string) => {
       const keys = new Set((await this.bucket.list(prefix)).map(one => one.key))
       return [...keys].filter(key => start.sequence === 0 || key >= from).sort()
@@ -279,6 +350,10 @@ export class Archive {
     )
     if (data.length > 0) await this.objects.reporter.deleted(refusal)
     if (!isNoted) await note()
+    const image = records.find(one => isFrom(one.id, start))?.manifest?.image
+    const isOwnClaim = (text: string) =>
+      claimsIn([text]).some(one => one.volume === start.volume && one.chain === start.chain)
+    if (image && start.sequence === 0) await this.notes.remove(image, isOwnClaim)
     const chains = new Set(listed.map(one => one.chain))
     for (const one of await this.notes.list(`notes/${start.volume}/`))
       if (one.text === 'deleted' && !chains.has(one.chain))
@@ -286,26 +361,30 @@ export class Archive {
   }
 
   /**
-   * Abandons a deletion if one of its backups has been pinned meanwhile. A deletion and a pin each
+   * Abandons a deletion if one of its backups has been pinned or claimed meanwhile. A deletion and a pin each
    * write their note, and then look for that of the other, so at least one of them notices and
    * fails.
    */
-  async #yieldToPin(start: Position, records: readonly ManifestRecord[]): Promise<void> {
+  async #yieldToNotes(
+    start: Position,
+    records: readonly ManifestRecord[],
+    guard?: DeletionGuard,
+  ): Promise<void> {
     if (mutant('PinIgnored')) return
     const notes = await this.notesOf(start)
+    if (claimsIn([...notes.values()].flat()).length > 0) await guard?.check()
     const pinned = records.find(
       ({ id, manifest }) =>
         manifest && isFrom(id, start) && notes.get(id.sequence)?.includes('pinned'),
     )
     if (!pinned) return
-    await this.notes.remove(start, text => text === 'deleted')
     throw new ShoalError('refused', `backup ${pinned.id.snapshot} has just been pinned`, {
       next: `list the backups: shoal backup list ${this.name}/${start.volume}`,
     })
   }
 
   /**
-   * Checks that a backup whose pin has been noted is not being deleted; see `#yieldToPin`.
+   * Checks that a backup whose pin or claim has been noted is not being deleted; see `#yieldToNotes`.
    * @throws ShoalError `conflict`.
    */
   async refuseIfDeleting(at: Position): Promise<void> {
@@ -345,7 +424,7 @@ export class Archive {
    * Extends the locks of all objects that a restore of `end` may need, unless this process has done so
    * already. The locks in the bucket do not show that, because an intruder can extend all but one.
    */
-  async extendLocks(end: Position): Promise<void> {
+  async extendLocks(end: Position, depth = 0): Promise<void> {
     const { locks } = this.bucket
     if (!locks) return
     const endMs = locks.nextEndMs()
@@ -359,10 +438,14 @@ export class Archive {
     const manifests = (await this.manifests.read(manifestPrefix(end))).filter(
       ({ id }) => id.sequence >= sequence && id.sequence <= end.sequence,
     )
+    const image = manifests.find(one => one.manifest)?.manifest?.image
+    let needsImage = image !== undefined && depth < imagesMax
+    if (mutant('ImageLocksEnd')) needsImage = false
     await tryAll(
       [...parts, ...manifests].flatMap(one => one.versions),
       async entry => (await locks.extend(entry, endMs)) || this.objects.reject([entry]),
     )
+    if (needsImage) await this.extendLocks(image!, depth + 1)
     locks.extensions.record(end, endMs)
   }
 

@@ -6,7 +6,6 @@ import { ShoalError, toShoalError } from '../../../common/errors.ts'
 import { invariant } from '../../../common/invariant.ts'
 import { scheduleLabel } from '../../../common/labels.ts'
 import { mutant } from '../../../common/mutants.ts'
-import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { BackupStep, Command } from '../../../data/command.ts'
 import {
   type BackupJobRecord,
@@ -47,6 +46,13 @@ import { explainLostData, shouldReplaceSnapshot } from '../jobs/lost-data.ts'
 import type { Placement } from '../jobs/queues.ts'
 import type { Archive } from './archive.ts'
 import { type Entry, isConfirmed } from './catalog.ts'
+import {
+  checkImage,
+  claimImage,
+  findImage,
+  originName,
+  withoutWaitingClones,
+} from './clone-backups.ts'
 import { DamageLog, damagedIn } from './damage.ts'
 import {
   expireBackups,
@@ -59,8 +65,10 @@ import { formerBackups } from './history.ts'
 import {
   type BackupId,
   clusterTag,
+  type ImageBackup,
   idOf,
   isDamageNote,
+  isFrom,
   type Manifest,
   nextChain,
   type PartDigests,
@@ -68,6 +76,7 @@ import {
 } from './layout.ts'
 import { originOfVolume } from './lineages.ts'
 import { missingBackup } from './missing.ts'
+import { knownCatalog } from './pins.ts'
 import { queueBackups } from './queue.ts'
 import { mayGrow, type RetentionRules } from './retention.ts'
 import { checkReuse } from './reused-names.ts'
@@ -130,9 +139,10 @@ export class BackupWriter {
   jobs(state: ClusterState): Job[] {
     const reserved = reservedVolumes(state)
     const schedulesOf = backupSchedulesIn(state)
-    return backupJobs(state)
-      .filter(job => hasWork(state, job) && !isSuspended(state, job, reserved))
-      .map(job => this.#jobOf(state, job, schedulesOf(job)))
+    const due = backupJobs(state).filter(
+      job => hasWork(state, job) && !isSuspended(state, job, reserved),
+    )
+    return withoutWaitingClones(state, due).map(job => this.#jobOf(state, job, schedulesOf(job)))
   }
 
   #jobOf(state: ClusterState, job: BackupJobRecord, schedules: NamedSchedule[]): Job {
@@ -223,7 +233,7 @@ export class BackupWriter {
       one.manifest?.identity === run.identity && one.isSigned === archive.objects.signer.hasKey
     let id: BackupId | undefined = all.find(one => one.snapshot === run.name && isDone(one))
     if (!id) {
-      const planned = await planBackup(cluster, job, archive, all)
+      const planned = await planBackup(this.#context, job, archive, all, attempt.signal)
       if (await this.#replacesAltered(job, run, planned.span)) return
       // Its first manifest is damaged. With a second of that name, a deletion could hit the intact one.
       if (all.some(one => one.snapshot === run.name && one.chain !== planned.id.chain))
@@ -243,6 +253,8 @@ export class BackupWriter {
       if (await this.#replacesAltered(job, run, planned.span)) return
       id = planned.id
       await checkStored(archive, id, to, stored.parts)
+      if (planned.image && id.sequence === 0)
+        await checkImage(await cluster.state(), archive, planned.image, volume.id)
       const previous = predecessorsOf(id, await archive.backups(id.volume))
       const manifest = { ...manifestOf(state, job, planned, stored), previous }
       if (await new Consistency(cluster).confirmed(volume.id, to.id)) manifest.frozen = true
@@ -351,22 +363,33 @@ export class BackupWriter {
   }
 }
 
+/** The place and the content of a backup. The chain of a clone may build on the backup of its `image`. */
+interface PlannedBackup {
+  id: BackupId
+  span: Span
+  image?: ImageBackup | undefined
+}
+
 function manifestOf(
   state: ClusterState,
   job: BackupJobRecord,
-  { id, span: { volume, from, to } }: { id: BackupId; span: Span },
+  { id, span: { volume, from, to }, image }: PlannedBackup,
   { stored_bytes, data_bytes, parts, changes_sha256 }: Stored,
 ): Manifest {
-  invariant((id.sequence === 0) === (from === null), 'only the first backup of a chain is full')
+  invariant(
+    (id.sequence === 0 && !image) === (from === null),
+    'only the first backup of a chain is full',
+  )
   const groupSize = queuedBackupOf(to)?.groupSize ?? 1
   const isScheduled = schedulesIn(state)(job).length > 0 || job.schedule !== null
   const retention = isScheduled ? retentionOf(state, job) : []
   const project = projectLookup(state)(volume.name)
   return {
-    format: 1,
+    format: image ? 2 : 1,
     ...id,
     identity: to.identity,
     from: from?.identity ?? null,
+    image,
     size: to.size_bytes,
     block_size: volume.block_size as 512 | 4096,
     taken_at: new Date(to.created_ms).toISOString(),
@@ -403,11 +426,13 @@ function predecessorsOf(id: BackupId, all: readonly Entry[]): Omit<BackupId, 'vo
  * signed ones.
  */
 async function planBackup(
-  cluster: ClusterPort,
+  context: SiteContext,
   job: BackupJobRecord,
   archive: Archive,
   all: Entry[],
-): Promise<{ id: BackupId; span: Span }> {
+  signal: AbortSignal,
+): Promise<PlannedBackup> {
+  const { cluster } = context
   const state = await cluster.state()
   const run = job.current!
   const volume = volumeById(state, job.volume)
@@ -424,10 +449,12 @@ async function planBackup(
   if (from && last && last.snapshot === job.base?.name && !run.request.is_full) {
     const chain = await archive.chain(last, Infinity)
     await new DamageLog(cluster, archive).addGaps(last, chain)
-    if (mutant('BaseUnchecked')) return continuing(last, run, { volume, from, to })
+    if (mutant('BaseUnchecked')) return continuing(last, run, { volume, from, to }, chain.image)
+    const isIntactLast = (one: Entry) => isFrom(one, last) && one.isIntact
     const isDamaged =
       !chain.isComplete ||
       chain.isMarked ||
+      (chain.image && !(await knownCatalog(state, archive, last.volume)).some(isIntactLast)) ||
       damagedIn(state, job.target).some(one => one.chain === last.chain) ||
       [...(await archive.notesOf(last)).values()].flat().some(isDamageNote)
     const isLast = chain.links.at(-1)!.identity === from.identity
@@ -439,18 +466,32 @@ async function planBackup(
     if (mutant('BackupIgnoresLoss')) isAltered = false
     const isSound = !isDamaged && !isAltered && isLast && isTrusted
     if (isSound && mayGrow(manifests, next, schedulesIn(state)(job)))
-      return continuing(last, run, { volume, from, to })
+      return continuing(last, run, { volume, from, to }, chain.image)
   }
   const former = await formerBackups(state, archive, volume)
-  const chain = nextChain([...former, ...all].filter(isConfirmed), state.cluster_id, run)
-  return {
-    id: { volume: volume.name, chain, sequence: 0, snapshot: run.name },
-    span: { volume, from: null, to },
+  const earlier = [...former, ...all].filter(isConfirmed)
+  const startWith = (image?: ImageBackup) => {
+    const chain = nextChain(earlier, state.cluster_id, run, image)
+    return { volume: volume.name, chain, sequence: 0, snapshot: run.name }
   }
+  const onImage = async () => {
+    const image = await findImage(context, archive, volume, signal)
+    if (!image) return undefined
+    await claimImage(archive, image, startWith(image), run.identity)
+    const origin = { ...to, name: originName, identity: image.identity }
+    return { id: startWith(image), span: { volume, from: origin, to }, image }
+  }
+  // Whatever is wrong with the image must not keep the clone from getting a backup.
+  const planned = run.request.is_full
+    ? undefined
+    : await onImage().catch(thrown => {
+        if (!(thrown instanceof ShoalError)) throw thrown
+      })
+  return planned ?? { id: startWith(), span: { volume, from: null, to } }
 }
 
-function continuing(last: Entry, run: BackupRun, span: Span) {
-  return { id: { ...idOf(last), sequence: last.sequence + 1, snapshot: run.name }, span }
+function continuing(last: Entry, run: BackupRun, span: Span, image?: ImageBackup): PlannedBackup {
+  return { id: { ...idOf(last), sequence: last.sequence + 1, snapshot: run.name }, span, image }
 }
 
 /**

@@ -27,15 +27,17 @@ import { reservedVolumes, volumeById } from '../../../state/sites.ts'
 import { createVolumes, type VolumeCreation } from '../../volume/settings.ts'
 import { checkSize, choosePolicy, refuseTaken } from '../../volume/volumes.ts'
 import type { SiteContext } from '../jobs/job.ts'
-import type { Archive, Chain } from './archive.ts'
+import { type Archive, type Chain, linksOf } from './archive.ts'
 import { backupStep } from './backup-writer.ts'
 import type { Entry } from './catalog.ts'
+import { imageInPool } from './clone-backups.ts'
 import { DamageLog } from './damage.ts'
 import { refuseExported, refuseInUse, refuseKept } from './deletion-guards.ts'
 import { refuseUnrecordedEnd, schedulesIn } from './expiry.ts'
 import { FindingLog } from './findings.ts'
 import { withGroupStates } from './groups.ts'
 import { backupsBeforeRenames, backupsTakenOf, FormerChains, writtenBackups } from './history.ts'
+import { ImageClaims } from './image-claims.ts'
 import { planInPlace } from './in-place.ts'
 import { type JobScope, requireRestoresIn } from './job-scope.ts'
 import {
@@ -85,11 +87,13 @@ import {
   continuesIn,
   refuseUncertainNewest,
   select,
+  takenBy,
   warningAbout,
 } from './selection.ts'
 import { labelAndScheduleCommands, restoredSettings, type SavedSettings } from './settings.ts'
 import { findTarget, refuseUnfit, type Targets } from './targets.ts'
 import type { TestRestores } from './test-restores.ts'
+import { invalidateUsage } from './usage.ts'
 import type { Verifier, VerifyView } from './verifier.ts'
 
 /** A backup in a target. The sizes, in bytes, are null if its manifest is damaged. */
@@ -127,6 +131,8 @@ export interface BackupView extends BackupId {
   owner: string | null
   /** The project that its volume was in. */
   project: string | null
+  /** The backup of the image on which that of a clone builds. */
+  builds_on: string | null
   pinned: boolean
   /**
    * Whether the retention no longer keeps the backup. It is then stored only because later ones
@@ -393,6 +399,8 @@ export class Backups {
       const owner = owners.volumeOf(entry)?.name ?? null
       // The token of a project knows a volume that was renamed into it only by its present name.
       const isForeign = !entry.volume.startsWith(prefix ?? '')
+      const image = manifest?.image
+      const isImageVisible = image?.volume.startsWith(prefix ?? '')
       const id = { ...idOf(entry), ...(isForeign && { volume: owner! }) }
       return {
         name: fullName(target, id),
@@ -414,6 +422,9 @@ export class Backups {
         lineage: entry.lineage,
         owner: owner?.startsWith(prefix ?? '') ? owner : null,
         project: (!isForeign && manifest?.project?.name) || null,
+        builds_on: image
+          ? fullName(target, isImageVisible ? image : { ...image, volume: '*' })
+          : null,
         pinned: isPinned,
         expired: expired.has(entry),
         locked_until: isoTime(lockEnds[at]!),
@@ -450,7 +461,7 @@ export class Backups {
    * their names, and those of the volumes that they belong to.
    * @throws ShoalError `busy` while one of the volume's backups is being written or restored;
    *   `conflict` for all backups of a name that several clusters have used; `refused` if one is pinned
-   *   or locked.
+   *   or locked, or the backups of a clone build on it.
    */
   async delete(
     selector: BackupSelector,
@@ -492,6 +503,9 @@ export class Backups {
     for (const name of names) refuseInUse(await cluster.state(), { ...selector, volume: name })
     for (const start of starts) refuseExported(await cluster.state(), target, start)
     for (const start of starts) await refuseKept(archive, start, all)
+    for (const start of starts)
+      if (all.some(one => isFrom(one, start) && one.equals?.length))
+        await new ImageClaims(cluster, archive).refuseIfNeeded(start)
     const deleted = all.filter(id => starts.some(one => isFrom(id, one)))
     if (!isDryRun) {
       await this.#replaceNewest(target, deleted)
@@ -500,6 +514,7 @@ export class Backups {
         await new FormerChains(cluster, archive).deleteFrom(start)
         if (isAfterLoss) await archive.acceptLoss(start)
       }
+      await invalidateUsage(cluster, target)
     }
     await log.forgetDeleted()
     if (!isDryRun) for (const name of names) await findings.recheck(archive, name)
@@ -547,7 +562,7 @@ export class Backups {
     await new DamageLog(this.#context.cluster, archive).addGaps(id, chain)
     if (!chain.isComplete && (!skip_damaged || chain.size === 0))
       throw damagedError(fullName(target, id), describeDamage(chain))
-    if (!skip_damaged) await refuseWrongContent(archive, id)
+    if (!skip_damaged) await refuseWrongContent(archive, id, chain)
     const source = { target, ...idOf(id), skips_damage: skip_damaged }
     const destination = await (isInPlace
       ? this.#restoreInPlace(wanted, source, chain)
@@ -592,9 +607,8 @@ export class Backups {
     // Without compression, the volume may not fit where the original did.
     const essential: SavedSettings = saved.compressed ? { compressed: true } : {}
     const settings = with_settings ? saved : essential
-    const chosen = choosePolicy(state, policy ?? settings.policy ?? null)
+    const chosen = choosePolicy(state, policy ?? settings.policy ?? null, name)
     const isCompressed = saved.compressed === true
-    await refuseOversized(this.#context, chain, { name, policy: chosen.name, isCompressed })
     const block_size = blockSizeOf(chain) ?? 512
     const volume = {
       name,
@@ -603,10 +617,27 @@ export class Backups {
       policy: chosen.id,
       ...key,
     }
-    if (!dry_run)
-      await this.#startRestore(volume, source, settings).catch(thrown => {
-        throw with_settings ? withSettingsAdvice(toShoalError(thrown)) : thrown
-      })
+    const start = async (origin?: [number, number]) => {
+      const links = origin ? chain.links : linksOf(chain)
+      await refuseOversized(
+        this.#context,
+        { ...chain, links },
+        { name, policy: chosen.name, isCompressed },
+      )
+      if (dry_run) return
+      await this.#startRestore({ type: 'start_restore', volume, source, origin }, settings).catch(
+        thrown => {
+          throw with_settings ? withSettingsAdvice(toShoalError(thrown)) : thrown
+        },
+      )
+    }
+    // The operator may name a policy because that of the image is unavailable.
+    const image = policy === null ? imageInPool(state, chain) : undefined
+    await start(image && [image.volume.id, image.snapshot.id]).catch(thrown => {
+      // The image may have another key or extent size, or too many ancestors.
+      if (!image || !['invalid', 'limit', 'not_found'].includes(thrown.data?.code)) throw thrown
+      return start()
+    })
     return destinationOf(name, null)
   }
 
@@ -641,12 +672,9 @@ export class Backups {
    * Creates the volume of a restore with its saved settings, and starts the job. A restore that
    * cannot get its settings leaves no volume, so that the command can be repeated.
    */
-  async #startRestore(
-    volume: CommandOf<'start_restore'>['volume'],
-    source: RestoreSource,
-    saved: SavedSettings,
-  ): Promise<void> {
+  async #startRestore(command: CommandOf<'start_restore'>, saved: SavedSettings): Promise<void> {
     const { cluster } = this.#context
+    const { volume, source } = command
     const { name, size_bytes, policy, key } = volume
     const decide = (state: ClusterState): VolumeCreation => {
       const target = findTarget(state, source.target)
@@ -659,7 +687,7 @@ export class Backups {
         isRehearsal,
       }
       return {
-        command: { type: 'start_restore', volume, source },
+        command,
         size_bytes,
         policy,
         settings: restoredSettings(saved, restored),
@@ -672,7 +700,8 @@ export class Backups {
   async #find(selector: BackupSelector): Promise<{ archive: Archive; all: Entry[]; id: Entry }> {
     const archive = await this.#targets.open(selector.target)
     const owners = new Owners(await this.#context.cluster.state())
-    const readable = (all: Entry[]) => owners.readableWith(selector.prefix ?? null, all)
+    const readable = (all: Entry[]) =>
+      owners.readableWith(selector.prefix ?? null, takenBy(selector.at_ms, all))
     const named = readable(await archive.catalog(checkName('volume', selector.volume)))
     const isMeant = (one: Entry) =>
       !one.isVoid && (selector.snapshot ?? one.snapshot) === one.snapshot

@@ -3,6 +3,7 @@ import { newLineage } from '../../../common/lineage.ts'
 import type { Bucket, ObjectEntry } from './bucket.ts'
 import {
   type BackupId,
+  claimsIn,
   isDamageNote,
   type Manifest,
   type Note,
@@ -43,6 +44,8 @@ export interface Entry extends BackupId {
   /** Whether no damage is known in this backup, or in one that it builds on. */
   isIntact: boolean
   isPinned: boolean
+  /** The identities of the snapshots that are known to have its content, because clones build on it. */
+  equals?: string[]
   /**
    * The state of the group snapshot that this backup belongs to: `whole` if the target has a backup
    * of every volume in the group, and otherwise `unfinished` while a job still has to upload one of
@@ -62,12 +65,19 @@ export interface Listing {
   notes: readonly Note[]
   /** The full backups of the chains in which release 1.0 has found damage, which it did not locate. */
   marked: readonly Position[]
+  /** The backups on which the chains of clones build, by `imageKey`. One that is gone is absent. */
+  images?: ReadonlyMap<string, Entry>
 }
 
 type View = Pick<Bucket, 'keepsVersions' | 'asOfMs'>
 
 const positionKey = ({ volume, chain, sequence }: Position) => `${volume}/${chain}/${sequence}`
 const seriesKey = ({ volume, chain }: Position) => `${volume}/${writerOf(chain)}`
+
+/** Returns what identifies the backup of an image in a target. */
+export function imageKey(image: Position & { identity: string }): string {
+  return `${positionKey(image)}/${image.identity}`
+}
 
 /**
  * Returns the notes that count. Release 1.1 signed none, so an unsigned note counts for an unsigned backup.
@@ -90,7 +100,7 @@ export function trustedNotes(
 
 /** Returns an entry for each of `records`. `damaged` adds what could not be noted in the target. */
 export function catalogOf(
-  { records, notes, marked }: Listing,
+  { records, notes, marked, images }: Listing,
   damaged: readonly Position[],
   view: View,
 ): Entry[] {
@@ -107,10 +117,12 @@ export function catalogOf(
     const isSuspect = checkedMs === null && markedAt!.has(positionKey({ ...id, sequence: 0 }))
     const isDamaged =
       !manifest || isSuspect || texts.some(isDamageNote) || damagedAt!.has(positionKey(id))
+    const image = manifest?.image
+    const start = image
+      ? images?.get(imageKey(image))
+      : { isIntact: true, isSigned: true, verifiedMs: Infinity }
     const base =
-      id.sequence === 0
-        ? { isIntact: true, isSigned: true, verifiedMs: Infinity }
-        : byIdentity.get(`${id.volume}/${id.chain}/${manifest?.from}`)
+      id.sequence === 0 ? start : byIdentity.get(`${id.volume}/${id.chain}/${manifest?.from}`)
     const isIntact = !isDamaged && base?.isIntact === true && (base.isSigned || !isSigned)
     const isVerified = isIntact && checkedMs !== null && base.verifiedMs !== null
     const entry = {
@@ -125,6 +137,7 @@ export function catalogOf(
       }),
       isIntact,
       isPinned: texts.includes('pinned'),
+      equals: [...new Set(claimsIn(texts).map(one => one.origin))],
       verifiedMs: isVerified ? Math.min(checkedMs, base.verifiedMs!) : null,
       restoredMs: timeOfNote(texts, 'restored'),
     }

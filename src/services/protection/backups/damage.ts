@@ -3,12 +3,18 @@
 import { mutant } from '../../../common/mutants.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { ClusterState, DamagedBackup } from '../../../data/state.ts'
-import type { Archive, Chain } from './archive.ts'
+import { type Archive, type Chain, linksOf } from './archive.ts'
+import { ImageClaims } from './image-claims.ts'
 import { isDamageNote, isFrom, manifestPrefix, type Position } from './layout.ts'
 
 /** Returns the backups in a target in which this cluster has found damage. */
 export function damagedIn({ sites }: ClusterState, target: string): DamagedBackup[] {
   return sites.damaged.filter(one => one.target === target)
+}
+
+/** Returns whether the manifest of the backup on which a clone's chain builds is gone or unreadable. */
+export function lacksImage({ inherited }: Pick<Chain, 'inherited'>): boolean {
+  return inherited.at(-1)?.manifest === null
 }
 
 /** The records of the damage in one target. */
@@ -38,12 +44,32 @@ export class DamageLog {
       // A full list has raised the alert already.
       if (thrown.data?.code !== 'limit') throw thrown
     })
+    await this.#reportDependents(backup)
+  }
+
+  /** Names the clones whose backups are damaged too, because they build on this one. */
+  async #reportDependents(backup: Position): Promise<void> {
+    const state = await this.#cluster.state()
+    if (!this.#isRecorded(state, backup) || !state.volumes.some(one => one.parent)) return
+    const claims = await new ImageClaims(this.#cluster, this.#archive).noted(backup)
+    const clones = [...new Set(claims.map(one => one.volume))].sort()
+    if (clones.length === 0) return
+    const more = clones.length > 3 ? ` and ${clones.length - 3} more` : ''
+    await this.#cluster.change({
+      type: 'record_event',
+      severity: 'warn',
+      code: 'clone_backups_damaged',
+      subject: `backup target ${this.#archive.name}`,
+      message: `backups of ${clones.slice(0, 3).join(', ')}${more} build on the damaged one of ${backup.volume}`,
+    })
   }
 
   /** Records each backup of a chain that lacks its manifest or one of its parts. */
-  async addGaps(end: Position, { links }: Chain): Promise<void> {
-    for (const { sequence, manifest, gaps } of links)
-      if (!manifest || gaps.length > 0) await this.add({ ...end, sequence })
+  async addGaps(end: Position, chain: Chain): Promise<void> {
+    for (const { at, manifest, gaps } of linksOf(chain))
+      if (!manifest || gaps.length > 0) await this.add(at)
+    // Nothing may be left of the image on which the damage could be recorded.
+    if (lacksImage(chain)) await this.add({ ...end, sequence: 0 })
   }
 
   /** Records that all objects of a backup have passed their checks. */

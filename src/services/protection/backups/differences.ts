@@ -10,6 +10,7 @@ import { chainOf } from '../../volume/transfers/stream-ends.ts'
 import { type Attempt, inBackground } from '../jobs/job.ts'
 import type { Archive, Chain, Link } from './archive.ts'
 import { isConfirmed } from './catalog.ts'
+import { imageInPool, originName } from './clone-backups.ts'
 import { clusterTag } from './layout.ts'
 import { refusalIn } from './objects.ts'
 import { mergeRanges, type Range } from './ranges.ts'
@@ -39,7 +40,7 @@ export async function differingRanges(
   attempt: Attempt,
 ): Promise<Range[] | null> {
   const { archive, job, target } = comparison
-  const common = await commonSnapshot(comparison)
+  const common = (await commonSnapshot(comparison)) ?? commonImage(comparison)
   if (!common) return null
   // A lost block may be the reason for the restore, and no list of changes shows one.
   const isFirstAttempt = job.position.every(at => at === 0)
@@ -47,10 +48,18 @@ export async function differingRanges(
   let { ranges } = await listChanges(target, common.name, attempt.signal)
   if (mutant('RollbackIgnoresLaterBackups')) return ranges
   for (const link of common.between) {
-    const changes = await archive.changes(job.source, link)
+    const changes = await archive.changes(link)
     ranges = mergeRanges([...ranges, ...changes.ranges], rangesMax)
   }
   return ranges
+}
+
+/** Returns the image of a volume that is still a clone of the one on which the chain builds. */
+function commonImage({ state, chain, job }: Comparison): { name: string; between: Link[] } | null {
+  const { parent, conversion } = volumeById(state, job.volume)
+  const isShared =
+    parent && !conversion && parent.snapshot === imageInPool(state, chain)?.snapshot.id
+  return isShared ? { name: originName, between: chain.links } : null
 }
 
 /** Returns the volume's snapshot that is nearest to the backup in its chain, and the increments between. */

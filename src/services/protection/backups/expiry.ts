@@ -22,6 +22,7 @@ import { type Entry, isConfirmed } from './catalog.ts'
 import { DamageLog, damagedIn } from './damage.ts'
 import { instantOf } from './groups.ts'
 import { FormerChains, inheritedBackups, writtenBackups } from './history.ts'
+import { ImageClaims } from './image-claims.ts'
 import { type BackupId, clusterTag, isFrom, manifestPrefix, type Position } from './layout.ts'
 import { refusalIn } from './objects.ts'
 import { Pins } from './pins.ts'
@@ -107,8 +108,9 @@ export async function expireBackups(
   const former = new FormerChains(cluster, archive)
   let count = 0
   const refusals: unknown[] = []
-  for (const start of expiredPositions(volume, chains, own, schedules)) {
-    if (isBeingRead(await cluster.state(), archive.name, start, own)) continue
+  for (const expired of expiredPositions(volume, chains, own, schedules)) {
+    const start = await afterImages(cluster, archive, expired, own)
+    if (!start || isBeingRead(await cluster.state(), archive.name, start, own)) continue
     invariant(!isFrom(newest, start), 'retention keeps the backup that has just been completed')
     if ((await archive.lockedUntil(start)) !== null) continue
     try {
@@ -123,6 +125,20 @@ export async function expireBackups(
   // An earlier deletion may have been interrupted before this step.
   await new DamageLog(cluster, archive).forgetDeleted()
   if (refusals.length > 0) throw refusals[0]
+}
+
+/** Returns the first position from `start` on that no clone's backup needs, or null if all are needed. */
+async function afterImages(
+  cluster: ClusterPort,
+  archive: Archive,
+  start: Position,
+  own: readonly Entry[],
+): Promise<Position | null> {
+  if (!own.some(one => isFrom(one, start) && one.equals?.length)) return start
+  const dependent = await new ImageClaims(cluster, archive).newestDependent(start)
+  if (!dependent) return start
+  const next = { ...start, sequence: dependent.sequence + 1 }
+  return own.some(one => isFrom(one, next)) ? next : null
 }
 
 /**

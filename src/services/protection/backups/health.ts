@@ -23,6 +23,7 @@ import {
   clusterRestoreId,
   unfinishedRestore,
 } from '../../../state/documents/cluster-restore.ts'
+import { parentOf } from '../../../state/lookups.ts'
 import { lockInForceMs } from '../../../state/schedules/obligations.ts'
 import { backupSchedulesIn, type NamedSchedule } from '../../../state/schedules/records.ts'
 import { isBackupLate, isVerifyLate, volumeById } from '../../../state/sites.ts'
@@ -125,12 +126,19 @@ function rebuildCommand(request: ClusterRestoreRequest): string {
   return words.join(' ')
 }
 
-function damageFindings({ sites }: ClusterState): Finding[] {
+function damageFindings(state: ClusterState): Finding[] {
+  const { sites } = state
   const names = new Set(sites.damaged.map(one => `${one.target}/${one.volume}`))
+  if (names.size === 0) return []
+  const images = new Set(
+    sites.backups.map(
+      job => `${job.target}/${parentOf(state, volumeById(state, job.volume))?.volume.name}`,
+    ),
+  )
   return [...names].map(name => ({
     health: 'warn',
     code: 'backup_damaged',
-    message: `some backups of ${name} are damaged, and cannot be restored completely`,
+    message: `some backups of ${name} are damaged, and cannot be restored completely${images.has(name) ? ', like those of its clones that build on them' : ''}`,
     next: `take a new backup; then delete those that "shoal backup list ${name}" shows as damaged, or repair them and run: shoal backup verify ${name}`,
   }))
 }

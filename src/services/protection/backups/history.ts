@@ -12,6 +12,7 @@ import { formerNamesOf } from '../../../state/schedules/obligations.ts'
 import type { Archive } from './archive.ts'
 import { type Entry, isConfirmed } from './catalog.ts'
 import { withGroupStates } from './groups.ts'
+import { ImageClaims } from './image-claims.ts'
 import { clusterTag, idOf, isFrom, manifestPrefix, type Position, writerOf } from './layout.ts'
 import { foreignChains, originOfBackup, originOfVolume } from './lineages.ts'
 import { knownCatalog } from './pins.ts'
@@ -211,10 +212,18 @@ export class FormerChains {
     for (const end of lost) await this.#forgetFrom({ ...end, sequence: lengths.get(end.chain)! })
   }
 
-  /** Deletes the backups of a chain from `start` on, so that they do not count as lost. */
+  /**
+   * Deletes the backups of a chain from `start` on, so that they do not count as lost.
+   * @throws ShoalError `refused` if one of them is pinned, or the backups of a clone build on it.
+   */
   async deleteFrom(start: Position): Promise<void> {
+    const claims = new ImageClaims(this.#cluster, this.#archive)
+    const isContended = (await this.#cluster.state()).volumes.some(one => one.parent)
     await this.#forgetFrom(start)
-    await this.#archive.deleteFrom(start)
+    await this.#archive.deleteFrom(start, {
+      isContended,
+      check: () => claims.refuseIfNeeded(start),
+    })
   }
 
   async #forgetFrom(start: Position): Promise<void> {

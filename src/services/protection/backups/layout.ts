@@ -47,12 +47,31 @@ export interface RetentionRules
   group?: true
 }
 
+/** The backup of an image, on which the chain of a clone builds. */
+export interface ImageBackup extends BackupId {
+  identity: string
+  size: number
+  /** The snapshot of which the clone was made. It has the same content as this backup. */
+  origin: { id: number; identity: string }
+}
+
+/** The chain of a clone that claims the backup of its image. */
+export interface ImageClaim extends Pick<Position, 'volume' | 'chain'> {
+  /** The identity of the snapshot of which the clone was made. */
+  origin: string
+  /** The start of the identity of the chain's first snapshot, by which its running job is found. */
+  run: string
+}
+
 /** The object that is written last, and makes a backup complete. Sizes are in bytes. */
 export interface Manifest extends BackupId {
-  format: 1
+  /** It is 2 with an `image`, so that no earlier release takes the chain for a whole volume. */
+  format: 1 | 2
   identity: string
-  /** The identity of the previous backup in the chain. */
+  /** The identity of the previous backup in the chain, or else that of `image`. */
   from: string | null
+  /** Every manifest of a chain that builds on another has this. */
+  image?: ImageBackup | undefined
   size: number
   block_size: 512 | 4096
   taken_at: string
@@ -113,6 +132,9 @@ export interface Part {
 const name = '[a-z0-9][a-z0-9._-]{0,62}'
 const manifestPattern = new RegExp(`^manifests/(${name})/(${name})/(\\d{6})\\.(${name})\\.json$`)
 const notePattern = new RegExp(`^notes/(${name})/(${name})/(\\d{6})\\.([^/]+)$`)
+const claimPattern = new RegExp(
+  `^image\\.([0-9a-f]{32})\\.([0-9a-f]{16})\\.(${name})\\.([a-z0-9-]+)$`,
+)
 const partPattern = /\/([0-9a-f]{12})-([0-9a-f]{12})-(\d+)\.zst(?:\.age)?$/
 
 const pad = (sequence: number) => String(sequence).padStart(6, '0')
@@ -123,7 +145,10 @@ export function idOf({ volume, chain, sequence, snapshot }: BackupId): BackupId 
 }
 
 /** Returns the prefix of the manifests of a chain, or of those at one position in it. */
-export function manifestPrefix({ volume, chain }: Position, sequence?: number): string {
+export function manifestPrefix(
+  { volume, chain }: Pick<Position, 'volume' | 'chain'>,
+  sequence?: number,
+): string {
   return `manifests/${volume}/${chain}/${sequence === undefined ? '' : `${pad(sequence)}.`}`
 }
 
@@ -156,6 +181,18 @@ function isValidPredecessor(one: Omit<BackupId, 'volume'>): boolean {
   )
 }
 
+function isValidImage({ format, image, sequence, from }: Manifest): boolean {
+  if (image === undefined) return format === 1
+  const { identity, size, origin } = image
+  return (
+    format === 2 &&
+    (sequence > 0 || from === identity) &&
+    manifestPattern.test(manifestKey(image)) &&
+    [image.sequence, size, origin.id].every(Number.isSafeInteger) &&
+    [identity, origin.identity].every(one => /^[0-9a-f]{32}$/.test(one))
+  )
+}
+
 /** Returns the manifest in `text`, or null if it is invalid or belongs to another backup. */
 export function parseManifest(text: string | null, id: BackupId): Manifest | null {
   try {
@@ -176,7 +213,7 @@ export function parseManifest(text: string | null, id: BackupId): Manifest | nul
       (found.previous ?? []).every(isValidPredecessor) &&
       Object.values(found.parts ?? {}).every(one => typeof one === 'string' && one.length === 64) &&
       (found.from === null || /^[0-9a-f]{32}$/.test(found.from))
-    return isValid && found.format === 1 && manifestKey(found) === manifestKey(id) ? found : null
+    return isValid && isValidImage(found) && manifestKey(found) === manifestKey(id) ? found : null
   } catch {
     return null
   }
@@ -260,17 +297,20 @@ export function hasSeveralWriters(backups: readonly BackupId[]): boolean {
 
 /**
  * Returns the name of a new chain, which sorts after those of `all` even if the clock was set back.
- * `run` is its full backup. The name stays the same for every attempt to write that.
+ * `run` is its first backup. The name stays the same for every attempt to write that, but depends on its
+ * `image`, so that no attempt resumes the parts of one with another base.
  */
 export function nextChain(
   all: readonly BackupId[],
   clusterId: string,
   run: { name: string; identity: string },
+  image?: ImageBackup,
 ): string {
   const earlier = all.map(one => timeIn(one.chain)).filter(Number.isFinite)
   if (mutant('ChainNamedByClock')) earlier.length = 0
   const timeMs = earlier.reduce((max, ms) => Math.max(max, ms + 1_000), timeIn(run.name))
-  return `${timeStamp(timeMs)}${clusterTag(clusterId)}${run.identity.slice(0, 4)}`
+  const name = `${timeStamp(timeMs)}${clusterTag(clusterId)}${run.identity.slice(0, 4)}`
+  return image ? `${name}-${image.identity.slice(0, 8)}` : name
 }
 
 /** Returns whether a backup is the one at `start`, or builds on it. */
@@ -291,6 +331,19 @@ export function noteKey({ volume, chain, sequence }: Position, text: string): st
 /** Returns whether a note says that its backup cannot be restored as it was taken. */
 export function isDamageNote(text: string): boolean {
   return text === 'damaged' || text === 'differs'
+}
+
+/** Returns the text of the note with which a chain claims the backup of its image. */
+export function claimNote({ origin, run, volume, chain }: ImageClaim): string {
+  return `image.${origin}.${run.slice(0, 16)}.${volume}.${chain}`
+}
+
+/** Returns the claims among the texts of a backup's notes. */
+export function claimsIn(texts: readonly string[]): ImageClaim[] {
+  return texts.flatMap(text => {
+    const [, origin, run, volume, chain] = claimPattern.exec(text) ?? []
+    return origin ? { origin, run: run!, volume: volume!, chain: chain! } : []
+  })
 }
 
 /** Returns whether a key is that of the note `deleted`, or of its signature. */

@@ -3,8 +3,8 @@
 import { invariant } from '../../../common/invariant.ts'
 import type { RestoreJobRecord } from '../../../data/state.ts'
 import { type TransferExport, unwrap } from '../../../native.ts'
-import { type Attempt, whileOpen } from '../jobs/job.ts'
-import type { Archive, Chain, Link } from './archive.ts'
+import { type Attempt, inBackground, whileOpen } from '../jobs/job.ts'
+import type { Archive, Link } from './archive.ts'
 import type { DamageLog } from './damage.ts'
 import type { Changes } from './layout.ts'
 import type { Content } from './parts.ts'
@@ -26,7 +26,8 @@ const parallelParts = 4
 /** What a replay reads and writes. */
 export interface ReplayInit {
   archive: Archive
-  chain: Chain
+  /** The backups to apply, oldest first. */
+  links: Link[]
   damage: DamageLog
   /** The replay updates its position and its missing ranges. */
   job: RestoreJobRecord
@@ -50,16 +51,17 @@ export class Replay {
 
   /** Gives the `wanted` ranges the content of the backup. They read as zeros before the first attempt. */
   async run(wanted: readonly Range[]): Promise<void> {
-    const { chain, job, attempt, compress } = this.#init
-    const all = await planSteps(chain.links, wanted, link => this.#changesOf(link))
+    const { links, job, attempt, compress } = this.#init
+    const all = await planSteps(links, wanted, link => this.#changesOf(link))
     const rest = all.filter(step => isAhead(step, job.position))
     const total = storedBytes(all)
     let done = total - storedBytes(rest)
     attempt.progress = () => [done, total]
     let left = rest.length
     await this.#apply(rest, wanted, async step => {
-      invariant(step.link.sequence >= job.position[0], 'a restore applies its backups in order')
-      job.position = [step.link.sequence, endOf(step.range)]
+      const { sequence } = step.link
+      invariant(Math.max(sequence, 0) >= job.position[0], 'a restore applies its backups in order')
+      if (sequence >= 0) job.position = [sequence, endOf(step.range)]
       done += step.part?.bytes ?? 0
       if (--left % Math.ceil(all.length / compressionRounds) === 0) await compress()
     })
@@ -98,22 +100,27 @@ export class Replay {
 
   /**
    * Skips a damaged step of a restore, if the operator has allowed that. The ranges that it would
-   * have changed keep their older data.
+   * have changed keep their older data. In an image they become zeros instead, because the owner of the
+   * clone was never given what the image held before.
    */
   async #skip(step: PlannedStep, within: Range[]): Promise<void> {
-    const { job, damage, refuseUnlessSkipping } = this.#init
+    const { job, damage, refuseUnlessSkipping, target, attempt } = this.#init
     if (step.part) {
-      await damage.add({ ...job.source, sequence: step.link.sequence })
+      await damage.add(step.link.at)
       refuseUnlessSkipping(`the object ${step.part.key} fails its checks`)
     }
     const lost = await this.#listed(step, within)
-    if (step.hidesOlder) await this.#writeOlder(step, lost)
+    if (step.link.sequence < 0)
+      await inBackground(attempt.signal, null, async one =>
+        unwrap(await one.clear(target, lost.map(boundsOf))),
+      )
+    else if (step.hidesOlder) await this.#writeOlder(step, lost)
     job.missing = mergeRanges([...job.missing, ...lost])
   }
 
   /** Takes the ranges that a step lists, but has not delivered, from the backups before it. */
   async #writeOlder(step: PlannedStep, ranges: Range[]): Promise<void> {
-    const older = this.#init.chain.links.slice(0, step.link.sequence)
+    const older = this.#init.links.filter(one => one.sequence < step.link.sequence)
     const steps = await planSteps(older, ranges, link => this.#changesOf(link))
     await this.#apply(steps, ranges, async () => undefined)
   }
@@ -123,9 +130,8 @@ export class Replay {
   }
 
   async #changesOf(link: Link): Promise<Changes> {
-    const { archive, job } = this.#init
-    if (this.#known?.link !== link)
-      this.#known = { link, changes: await archive.changes(job.source, link) }
+    const { archive } = this.#init
+    if (this.#known?.link !== link) this.#known = { link, changes: await archive.changes(link) }
     return this.#known.changes
   }
 }

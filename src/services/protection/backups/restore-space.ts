@@ -12,7 +12,7 @@ import type { Chain } from './archive.ts'
  */
 export async function refuseOversized(
   context: Pick<SiteContext, 'availableBytes'>,
-  { links, isComplete }: Chain,
+  { links, isComplete }: Pick<Chain, 'links' | 'isComplete'>,
   { name, policy, isCompressed }: { name: string; policy: string; isCompressed: boolean },
 ): Promise<void> {
   // It is unknown how much is left of a damaged backup.

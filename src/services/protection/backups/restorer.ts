@@ -31,7 +31,7 @@ import {
   type SiteContext,
 } from '../jobs/job.ts'
 import type { Placement } from '../jobs/queues.ts'
-import type { Archive, Chain } from './archive.ts'
+import { type Archive, type Chain, linksOf } from './archive.ts'
 import { DamageLog } from './damage.ts'
 import { type Comparison, differingRanges } from './differences.ts'
 import { type BackupId, fullName } from './layout.ts'
@@ -60,15 +60,25 @@ export function damagedError(name: string, why: string, first = ''): ShoalError 
  * Checks that a backup is not known to restore the wrong data.
  * @throws ShoalError `would_lose_data` if the backup, or one that it builds on, has failed a test restore.
  */
-export async function refuseWrongContent(archive: Archive, id: BackupId): Promise<void> {
-  const notes = [...(await archive.notesOf(id))].filter(([sequence]) => sequence <= id.sequence)
-  if (notes.some(([, texts]) => texts.includes('differs')))
-    throw damagedError(fullName(archive.name, id), 'a test restore has given the wrong content')
+export async function refuseWrongContent(
+  archive: Archive,
+  id: BackupId,
+  chain: Chain,
+): Promise<void> {
+  const ends = new Map(linksOf(chain).map(({ at }) => [`${at.volume}/${at.chain}`, at]))
+  for (const end of ends.values()) {
+    const notes = [...(await archive.notesOf(end))].filter(([sequence]) => sequence <= end.sequence)
+    if (notes.some(([, texts]) => texts.includes('differs')))
+      throw damagedError(fullName(archive.name, id), 'a test restore has given the wrong content')
+  }
 }
 
 /** Says what an incomplete chain lacks. */
-export function describeDamage({ links }: Chain): string {
-  const { sequence, manifest, gaps } = links.find(link => !link.manifest || link.gaps.length > 0)!
+export function describeDamage(chain: Chain): string {
+  const { sequence, manifest, gaps } = linksOf(chain).find(
+    link => !link.manifest || link.gaps.length > 0,
+  )!
+  if (sequence < 0) return 'the backup of its image, on which it builds, lacks objects'
   if (!manifest)
     return `the manifest at position ${sequence} of its chain is missing, unreadable or disputed`
   return `${manifest.snapshot} lacks the objects for ${formatSize(gaps[0]![1])} at byte ${gaps[0]![0]}`
@@ -292,7 +302,11 @@ export class Restorer {
     const damage = new DamageLog(cluster, archive)
     const compression = new Compression(cluster)
     const compress = () => compression.catchUp(volume.id, attempt.signal)
-    await new Replay({ ...restore, damage, attempt, compress, refuseUnlessSkipping }).run(wanted)
+    // A new volume that was created as a clone has the image already.
+    const links = volume.parent && !job.in_place ? chain.links : linksOf(chain)
+    await new Replay({ ...restore, links, damage, attempt, compress, refuseUnlessSkipping }).run(
+      wanted,
+    )
     await compression.finish(volume.id, attempt.signal)
   }
 }

@@ -21,6 +21,8 @@ export interface BackupSelector {
   target: string
   volume: string
   snapshot: string | null
+  /** A time in ms since the Unix epoch. Backups that were taken later do not count. */
+  at_ms?: number | undefined
   /** The prefix of the caller's token, which limits the choice to the backups of its project. */
   prefix?: string | null
 }
@@ -33,15 +35,24 @@ const ranks: ((one: Entry) => boolean)[] = [
   one => !one.isVoid,
 ]
 
+/** Returns the backups that were taken at the time `atMs` or earlier; all, if that is undefined. */
+export function takenBy(atMs: number | undefined, all: Entry[]): Entry[] {
+  if (atMs === undefined) return all
+  const takenMs = ({ manifest, snapshot }: Entry) =>
+    manifest ? Date.parse(manifest.taken_at) : timeIn(snapshot)
+  return all.filter(one => takenMs(one) <= atMs)
+}
+
 /**
  * Returns the named backup, or else the newest.
  * @throws ShoalError `not_found`; `conflict` if the choice is not certain.
  */
 export function select(selector: BackupSelector, catalog: readonly Entry[]): Entry {
-  const { target, volume, snapshot } = selector
+  const { target, volume, snapshot, at_ms } = selector
   const all = catalog.filter(one => !one.isVoid && (snapshot === null || one.snapshot === snapshot))
   if (all.length === 0) {
-    const message = `${target} has no backup of ${volume}${snapshot ? `@${snapshot}` : ''}`
+    const when = at_ms === undefined ? '' : ` from ${new Date(at_ms).toISOString()} or earlier`
+    const message = `${target} has no backup of ${volume}${snapshot ? `@${snapshot}` : ''}${when}`
     throw new ShoalError('not_found', message, {
       next: `list the backups: shoal backup list ${target}`,
     })

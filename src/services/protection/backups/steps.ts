@@ -50,7 +50,7 @@ export async function planSteps(
     if (left.length === 0) break
     const changes = await changesOf(link)
     const written = intersect(changes.ranges, left)
-    const hidesOlder = changes.exact && link.sequence > 0 && left.length <= wantedRangesMax
+    const hidesOlder = changes.exact && link !== links[0] && left.length <= wantedRangesMax
     const needed = stepsOf(link).filter(step => clip(written, step.range).length > 0)
     newestFirst.push(needed.map(step => ({ ...step, hidesOlder })))
     if (hidesOlder) left = subtract(left, written)
@@ -58,7 +58,11 @@ export async function planSteps(
   return newestFirst.toReversed().flat()
 }
 
-/** Returns whether a restore that has reached `position` has yet to take a step. */
+/**
+ * Returns whether a restore that has reached `position` has yet to take a step. It has no position
+ * within the image of a clone, and repeats all of that.
+ */
 export function isAhead({ link, range }: Step, [sequence, offset]: [number, number]): boolean {
+  if (link.sequence < 0) return sequence === 0 && offset === 0
   return link.sequence > sequence || (link.sequence === sequence && endOf(range) > offset)
 }

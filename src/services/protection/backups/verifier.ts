@@ -11,7 +11,7 @@ import { verifyDueMs, verifyJobId, volumeById } from '../../../state/sites.ts'
 import type { Attempt, Job, SiteContext } from '../jobs/job.ts'
 import type { Archive, Link } from './archive.ts'
 import { isConfirmed } from './catalog.ts'
-import { DamageLog } from './damage.ts'
+import { DamageLog, lacksImage } from './damage.ts'
 import { markDefault } from './default-verification.ts'
 import { schedulesIn } from './expiry.ts'
 import { FindingLog } from './findings.ts'
@@ -37,6 +37,7 @@ export type VerifyView = Static<typeof VerifySchema>
 /** The backups of a chain, and the texts of their notes by their sequence. */
 interface Listing {
   links: Link[]
+  inherited: Link[]
   notes: Map<number, string[]>
 }
 
@@ -104,7 +105,7 @@ export class Verifier {
   async #list(archive: Archive, end: BackupId, rereadFrom: number): Promise<Listing> {
     const chain = await archive.chain(end, rereadFrom)
     await new DamageLog(this.#context.cluster, archive).addGaps(end, chain)
-    return { links: chain.links, notes: await archive.notesOf(end) }
+    return { links: chain.links, inherited: chain.inherited, notes: await archive.notesOf(end) }
   }
 
   async #verifyListed(
@@ -115,17 +116,30 @@ export class Verifier {
   ): Promise<VerifyView> {
     const link = listing.links[id.sequence]!
     const { isIntact, damaged } = await this.#read(archive, id, listing, reading)
-    const changed = damaged.length > 0 ? (await archive.changes(id, link)).ranges : []
+    const changed = damaged.length > 0 ? (await archive.changes(link)).ranges : []
     const lost = mergeRanges(damaged.flatMap(range => clip(changed, range)))
-    const bases = listing.links.slice(0, id.sequence)
+    const bases = [...listing.inherited, ...listing.links.slice(0, id.sequence)]
+    const hasImage = id.sequence > 0 || (await this.#readImage(archive, listing, reading))
     return {
       name: fullName(archive.name, id),
       ok: isIntact,
       bytes: link.parts.reduce((sum, part) => sum + part.bytes, 0),
       manifest_ok: link.manifest !== null,
-      base_listed: bases.every(one => one.manifest && one.gaps.length === 0),
+      base_listed: hasImage && bases.every(one => one.manifest && one.gaps.length === 0),
       damaged: lost.map(([offset, length]) => ({ offset, length })),
     }
+  }
+
+  /** Reads the backups of the image on which a chain builds, and returns whether they are intact. */
+  async #readImage(archive: Archive, { inherited }: Listing, reading: Reading): Promise<boolean> {
+    let isIntact = true
+    for (const own of Map.groupBy(inherited, ({ at }) => `${at.volume}/${at.chain}`).values()) {
+      if (!own.at(-1)!.manifest) return false
+      const listing = { links: own, inherited: [], notes: await archive.notesOf(own[0]!.at) }
+      for (const { at } of own)
+        isIntact &&= (await this.#read(archive, at, listing, reading)).isIntact
+    }
+    return isIntact
   }
 
   jobs(state: ClusterState): Job[] {
@@ -252,7 +266,8 @@ export class Verifier {
       await archive.parts.checkExtra(link.identity!, extra, reading.signal)
     const wasDamaged = await log.isKnown(at, notes)
     const mayHaveSkippedDamage = parts.length < link.parts.length && wasDamaged
-    if (!link.manifest || damaged.length > 0 || mayHaveSkippedDamage)
+    const isBaseless = at.sequence === 0 && lacksImage(listing)
+    if (!link.manifest || isBaseless || damaged.length > 0 || mayHaveSkippedDamage)
       return { isIntact: false, damaged }
     if (wasDamaged) await log.clear(at)
     // The credentials may only permit reading.
