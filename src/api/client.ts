@@ -14,6 +14,7 @@ import {
   fillPath,
   isQuickRead,
   peerHeader,
+  risksHeader,
 } from './endpoints.ts'
 import type { ShownObjects } from './shown-objects.ts'
 import { addressOf, connectionError, openRequest, type Payload, type Server } from './transport.ts'
@@ -47,6 +48,8 @@ interface RawReply {
 export class ApiClient {
   /** Is called when a request has changed something. */
   onChange: (() => void) | undefined
+  /** Returns whether requests may worsen existing volumes. A client that acts for a person asks first. */
+  acceptsRisks: () => boolean = () => true
   readonly #server: Server
   #peer: string | undefined
   readonly #timeoutMs: number | undefined
@@ -92,6 +95,7 @@ export class ApiClient {
     client.#peer = name
     client.#shown = this.#shown
     client.onChange = this.onChange
+    client.acceptsRisks = this.acceptsRisks
     return client
   }
 
@@ -201,6 +205,7 @@ export class ApiClient {
   ): Promise<RawReply> {
     const signal = timeoutMs === undefined ? undefined : AbortSignal.timeout(timeoutMs)
     const headers = {
+      ...(method !== 'GET' && this.acceptsRisks() && { [risksHeader]: 'yes' }),
       ...(this.#peer !== undefined && { [peerHeader]: this.#peer }),
       // A server that closes the connection during an upload would lose its own reply.
       ...(typeof payload === 'object' && { 'content-type': fileType, connection: 'keep-alive' }),

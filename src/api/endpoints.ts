@@ -55,3 +55,6 @@ export const eventHeartbeatMs = 15_000
 
 /** The media type of an uploaded file. */
 export const fileType = 'application/octet-stream'
+
+/** The header by which a request accepts that it worsens existing volumes. Its value is `yes`. */
+export const risksHeader = 'shoal-accept-risks'

@@ -22,9 +22,10 @@ import {
   refuseSelectingLabels,
 } from './access/scope-leaks.ts'
 import { coerce } from './coerce.ts'
-import { type Endpoint, keyHeader, parseEndpoint } from './endpoints.ts'
+import { type Endpoint, keyHeader, parseEndpoint, risksHeader } from './endpoints.ts'
 import { RepeatedRequests } from './repeated-requests.ts'
 import { withBounds } from './request-bounds.ts'
+import { riskySchema } from './risks.ts'
 import { withChanged, withPages } from './route-forms.ts'
 import type { Services } from './services.ts'
 import { fileOf, fileSchema } from './uploads.ts'
@@ -36,6 +37,8 @@ export interface RouteInput<P, Q, B> {
   params: P
   query: Q
   body: B
+  /** Whether the request accepts the risks of a route that `isRisky`. */
+  acceptsRisks: boolean
   /** The body of a request to a route that `takesFile`. */
   file?: AsyncIterable<Buffer> | undefined
   /** Aborts when the client disconnects, its token ends, or the reply has been sent. */
@@ -68,6 +71,8 @@ export interface Route<P = unknown, Q = unknown, B = unknown, R = unknown> {
   runsOn?: PeerChoice
   /** Whether the body is a file of any size. The handler reads it, and can first refuse the request. */
   takesFile?: boolean
+  /** Whether the change can worsen existing volumes. Its handler then calls `checkRisks`. */
+  isRisky?: boolean
   params?: TSchema
   query?: TSchema
   body?: TSchema
@@ -89,6 +94,7 @@ interface Schemas<P, Q, B, R> {
   needsVoter?: boolean | 'no_witness'
   runsOn?: PeerChoice
   takesFile?: boolean
+  isRisky?: boolean
   params?: P
   query?: Q
   body?: B
@@ -186,6 +192,7 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
         // A misspelled field must be an error, or its default would apply unnoticed.
         ...(route.body ? { body: { ...withBounds(route.body), additionalProperties: false } } : {}),
         ...(route.takesFile && fileSchema),
+        ...(route.isRisky && riskySchema),
         response: { 200: route.reply ?? { type: 'null' } },
       },
       preValidation: async request => {
@@ -202,13 +209,11 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
           await refuseOnRestrictedClient(services, name)
           if (!isChange) await refuseQueryAtOldLevel(services.cluster, name)
         }
-        const { caller, params, query, body } = request
+        const { caller, body } = request
         await requireWithinProject({ services, caller }, name, request as NamingRequest)
         refuseSelectingLabels(caller, body)
         refuseSchedulingLabels(body)
-        const signal = request.ended
-        const file = route.takesFile ? fileOf(request) : undefined
-        const input = { services, caller, params, query, body: body ?? {}, file, signal }
+        const input = inputOf(route, services, request)
         try {
           const result = await (isChange
             ? runChange(route, input, request, repeated)
@@ -232,6 +237,13 @@ export function servedForm(name: string, route: Route): Route {
 }
 
 type AnyInput = RouteInput<unknown, unknown, unknown>
+
+function inputOf({ takesFile }: Route, services: Services, request: FastifyRequest): AnyInput {
+  const { caller, params, query, body, headers, ended: signal } = request
+  const file = takesFile ? fileOf(request) : undefined
+  const acceptsRisks = headers[risksHeader] === 'yes'
+  return { services, caller, params, query, body: body ?? {}, file, acceptsRisks, signal }
+}
 
 const ifIdSchema = {
   type: 'integer',

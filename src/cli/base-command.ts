@@ -126,6 +126,7 @@ export abstract class ShoalCommand extends PrintingCommand {
   #flags: RepeatValues = {}
   /** Tells whether the command has changed anything. Absent unless its result reports that. */
   #hasChanged: (() => Promise<boolean>) | undefined
+  #isConfirmed = false
   #hasChangedCluster = false
   /** The objects that the command line and the prompts name. Absent unless a prompt is possible. */
   #shown: ShownObjects | undefined
@@ -202,6 +203,7 @@ export abstract class ShoalCommand extends PrintingCommand {
     api.onChange = () => {
       this.#hasChangedCluster = true
     }
+    api.acceptsRisks = () => this.#isConfirmed
     return this.acceptsOlderDaemon ? api : api.refusingOlderDaemon()
   }
 
@@ -248,6 +250,7 @@ export abstract class ShoalCommand extends PrintingCommand {
     if (mayPrompt(flags)) await this.#note(`${action} ${name}`)
     await confirm(action, name, flags)
     await this.#shown?.verify()
+    this.#isConfirmed = true
   }
 
   async #note(text: string): Promise<void> {

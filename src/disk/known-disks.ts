@@ -112,3 +112,15 @@ export function refuseLastReplicas(state: ClusterState, disks: readonly number[]
     next: lastReplicaAdvice,
   })
 }
+
+/**
+ * Looks up a disk by ID.
+ * @throws ShoalError `not_found`.
+ */
+export function findDisk(state: ClusterState, id: number): DiskRecord {
+  const disk = state.disks.find(one => one.id === id)
+  if (disk) return disk
+  throw new ShoalError('not_found', `disk ${id} does not exist`, {
+    next: 'list the disks: shoal disk list',
+  })
+}

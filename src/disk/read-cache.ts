@@ -44,7 +44,7 @@ export class ReadCache {
         next: 'to replace it, first run: shoal cache remove',
       })
     }
-    const probe = await this.#disks.checkUnneeded(wanted.path, wanted.size)
+    const probe = await this.#disks.checks.checkUnneeded(wanted.path, wanted.size)
     if (probe) refuseContents(wanted, probe)
     const send = () => data.request('cache.add', wanted)
     if (probe?.kind === 'raw') return send()

@@ -4,7 +4,7 @@
 import type { FastifyInstance } from 'fastify'
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterState } from '../../data/state.ts'
-import { eventStreamPath, keyHeader, peerHeader } from '../endpoints.ts'
+import { eventStreamPath, keyHeader, peerHeader, risksHeader } from '../endpoints.ts'
 import type { Services } from '../services.ts'
 import { throwIfTokenEnded } from './request-signal.ts'
 
@@ -48,15 +48,17 @@ export function forwardRequests(app: FastifyInstance, services: Services): void 
     const body = request.body === undefined ? undefined : JSON.stringify(request.body)
     throwIfTokenEnded(request)
     const signal = request.ended
-    const key = headers[keyHeader]
-    const passed = typeof key === 'string' ? { headers: { [keyHeader]: key } } : {}
+    const passed = [keyHeader, risksHeader].flatMap(name => {
+      const value = headers[name]
+      return typeof value === 'string' ? [[name, value]] : []
+    })
     const response = await services.forwarder.send(peer, {
       method,
       url,
       body,
       caller,
       signal,
-      ...passed,
+      headers: Object.fromEntries(passed),
     })
     if (response === null) return
     const type = response.headers['content-type'] ?? 'application/json'

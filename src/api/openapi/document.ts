@@ -46,6 +46,14 @@ const peerParameter = {
   schema: { type: 'string' },
 }
 
+const risksParameter = {
+  name: 'Shoal-Accept-Risks',
+  in: 'header',
+  description:
+    '`yes` accepts that the change worsens existing volumes, as `risks` in its plan says',
+  schema: { type: 'string' },
+}
+
 const fileBody = {
   required: true,
   content: { [fileType]: { schema: { type: 'string', format: 'binary' } } },
@@ -89,7 +97,7 @@ export function openApiDocument(app: FastifyInstance, isComplete: boolean): Open
   const schema = models.refer(problem, { name: 'Problem', isRequest: false })
   const components = {
     securitySchemes: { token: { type: 'http', scheme: 'bearer' } },
-    parameters: { peer: peerParameter },
+    parameters: { peer: peerParameter, risks: risksParameter },
     responses: {
       problem: { description: 'Error', content: { 'application/problem+json': { schema } } },
     },
@@ -117,6 +125,7 @@ function describeOperation(operation: Operation, models: Models): Operation {
         'schema' in one ? { ...one, schema: models.refer(one.schema, request) } : one,
       ),
       { $ref: '#/components/parameters/peer' },
+      ...('x-is-risky' in operation ? [{ $ref: '#/components/parameters/risks' }] : []),
     ],
     ...(requestBody && { requestBody: named(requestBody, request) }),
     ...('x-takes-file' in operation && { requestBody: fileBody }),

@@ -15,12 +15,14 @@ import {
   StoppingSchema,
 } from '../../services/cluster/membership/schemas.ts'
 import { toGrants } from '../../services/cluster/projects/grant-names.ts'
+import { withReplacement } from '../../services/cluster/replacement/replacements.ts'
 import { StartedReplacementSchema } from '../../services/cluster/replacement/schemas.ts'
 import { PeerSchema } from '../../services/cluster/schemas.ts'
 import type { PeerView } from '../../services/cluster/views.ts'
 import { joinCountMax } from '../../state/documents/join-counts.ts'
 import { networksOf } from '../../state/documents/networks.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
+import { checkRisks } from '../risks.ts'
 import { define } from '../route.ts'
 import { settingsErrorOf, unverifiedClientsOf } from './clients.ts'
 import { KeyText } from './keys.ts'
@@ -509,28 +511,38 @@ export const clusterRoutes = {
   'peer.remove': define(
     {
       endpoint: 'DELETE /v1/peers/:name',
+      isRisky: true,
       summary: 'Remove a peer and its disks; its record is deleted once it holds no replicas',
       params: ByName,
       query: RemovalQuery,
       reply: PeerSchema,
     },
-    ({ services, caller, params, query }) => {
+    async ({ services, caller, params, query, acceptsRisks }) => {
       if (query.force || query.allow_degraded)
         requireLocalCaller({ caller, services }, 'a forced removal')
+      await services.peers.checkRemoval(params.name, toRemovalOptions(query))
+      const change = { type: 'peer_state', peer: params.name, state: 'out' } as const
+      await checkRisks(acceptsRisks, () => services.placement.preview(change, null))
       return services.peers.remove(params.name, toRemovalOptions(query))
     },
   ),
   'peer.replace': define(
     {
       endpoint: 'POST /v1/peers/:name/replacement',
+      isRisky: true,
       summary: 'Start the task that moves the data of a peer to its successor, and then removes it',
       params: ByName,
       query: Type.Object({ dry_run: Type.Optional(Type.Boolean()) }),
       body: Type.Object({ successor: Name }),
       reply: StartedReplacementSchema,
     },
-    ({ services, params, query, body }) =>
-      services.replacements.begin(params.name, body.successor, query.dry_run === true),
+    async ({ services, params: { name }, query, body: { successor }, acceptsRisks }) => {
+      const isDryRun = query.dry_run === true
+      await checkRisks(acceptsRisks || isDryRun, () =>
+        services.placement.previewOutcome(state => withReplacement(state, name, successor), null),
+      )
+      return services.replacements.begin(name, successor, isDryRun)
+    },
   ),
   'peer.check_removal': define(
     {

@@ -12,6 +12,7 @@ import {
   WholeDrive,
 } from '../../disk/schemas.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
+import { checkRisks } from '../risks.ts'
 import { define } from '../route.ts'
 import { PlanSchema } from './placement.ts'
 import {
@@ -71,6 +72,7 @@ export const diskRoutes = {
   'disk.add': define(
     {
       endpoint: 'POST /v1/disks',
+      isRisky: true,
       summary: 'Add a block device, partition or file on this peer as a disk',
       body: Type.Object({
         path: Name,
@@ -109,9 +111,13 @@ export const diskRoutes = {
       }),
       reply: DiskSchema,
     },
-    ({ services, caller, body }) => {
+    async ({ services, caller, body, acceptsRisks }) => {
       requireLocalCaller({ caller, services }, 'adding a disk')
-      return services.disks.add(body)
+      // A disk with data may be what a recovery waits for.
+      await checkRisks(acceptsRisks || body.existing === true, async () =>
+        services.placement.preview(await services.disks.additions.plan(body), null),
+      )
+      return services.disks.additions.add(body)
     },
   ),
   'disk.replace': define(
@@ -162,12 +168,13 @@ export const diskRoutes = {
     },
     ({ services, caller, body }) => {
       requireLocalCaller({ caller, services }, 'adding a disk')
-      return services.disks.checkNew(body.path, body.size)
+      return services.disks.checks.checkNew(body.path, body.size)
     },
   ),
   'disk.resize': define(
     {
       endpoint: 'POST /v1/disks/:id/resize',
+      isRisky: true,
       worksWithoutQuorum: true,
       summary: 'Grow a disk of this peer into its enlarged device or file',
       params: ById,
@@ -181,7 +188,11 @@ export const diskRoutes = {
         previous_size: Type.Integer({ description: 'bytes' }),
       }),
     },
-    async ({ services, params, body }) => {
+    async ({ services, params, body, acceptsRisks }) => {
+      await checkRisks(acceptsRisks, async () => {
+        const size = await services.disks.sizeAfterResize(params.id, body.size)
+        return services.placement.preview({ type: 'disk_resize', disk: params.id, size }, null)
+      })
       const disk = await services.disks.resize(params.id, body.size)
       return { ...disk, changed: disk.size > disk.previous_size }
     },
@@ -198,16 +209,26 @@ export const diskRoutes = {
   'disk.remove': define(
     {
       endpoint: 'DELETE /v1/disks/:id',
+      isRisky: true,
       worksWithoutQuorum: true,
       summary: 'Remove a disk; its data is rebuilt elsewhere, then its record is deleted',
       params: ById,
       query: DiskRemovalQuery,
       reply: DiskSchema,
     },
-    ({ services, caller, params, query }) => {
+    async ({ services, caller, params, query, acceptsRisks }) => {
       if (query.force || query.allow_degraded)
         requireLocalCaller({ caller, services }, 'a forced removal')
-      return services.disks.remove(params.id, { ...toRemovalOptions(query), drive: query.drive })
+      const options = { ...toRemovalOptions(query), drive: query.drive }
+      await services.disks.checkRemoval(params.id, options)
+      const change = {
+        type: 'disk_state',
+        disk: params.id,
+        state: 'out',
+        drive: query.drive,
+      } as const
+      await checkRisks(acceptsRisks, () => services.placement.preview(change, null))
+      return services.disks.remove(params.id, options)
     },
   ),
   'disk.check_removal': define(

@@ -9,6 +9,7 @@ import { StoreCount, WholeDrive } from '../../disk/schemas.ts'
 import { EffectSchema, RiskSchema } from '../../services/cluster/planning/schemas.ts'
 import { withReplacement } from '../../services/cluster/replacement/replacements.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
+import { refuseRisks } from '../risks.ts'
 import { define } from '../route.ts'
 import { definitionFields } from './policies.ts'
 import {
@@ -230,12 +231,16 @@ export const placementRoutes = {
         return services.placement.preview(change, bytes_per_second)
       requireRole(caller, 'admin', 'inspecting a path')
       requireLocalCaller({ caller, services }, 'adding a disk')
-      return services.placement.preview(await services.disks.planAddition(change), bytes_per_second)
+      return services.placement.preview(
+        await services.disks.additions.plan(change),
+        bytes_per_second,
+      )
     },
   ),
   'placement.change': define(
     {
       endpoint: 'POST /v1/placement/changes',
+      isRisky: true,
       role: 'operator',
       summary:
         'Apply a change that moves data: a drain or, as admin, the settings of a disk, peer or policy',
@@ -247,7 +252,7 @@ export const placementRoutes = {
       }),
       reply: PlanSchema,
     },
-    ({ services, caller, body }) => {
+    ({ services, caller, body, acceptsRisks }) => {
       const { change } = body
       // The other changes can reduce redundancy.
       if (!('state' in change)) requireRole(caller, 'admin', `the change ${change.type}`)
@@ -256,7 +261,8 @@ export const placementRoutes = {
         change.type === 'disk_set' || change.type === 'peer_domains' || change.type === 'policy_set'
       if (!isDrain && !isSetting) throw planOnlyError()
       const { allow_short: mayBeShort, bytes_per_second: bytesPerSecond } = body
-      const apply = () => services.placement.change(change, { mayBeShort, bytesPerSecond })
+      const check = acceptsRisks ? undefined : refuseRisks
+      const apply = () => services.placement.change(change, { mayBeShort, bytesPerSecond, check })
       if (change.type === 'peer_state')
         return services.exports.moveWith(change.peer, body.take_exports, apply)
       if (body.take_exports) throw new ShoalError('bad_request', 'take_exports is only for a peer')

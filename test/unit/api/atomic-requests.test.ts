@@ -142,6 +142,26 @@ test('a peer is not drained if its exports cannot move', async () => {
   assert.equal([state, maintenance_until_ms || 0], ['in', 0])
 })
 
+test('a change that worsens existing volumes needs a request that accepts that', async () => {
+  const { api } = fixture
+  await create()
+  const copies = async () => (await api.call('policy.show', { params: { name: 'default' } })).width
+  const body = { change: { type: 'policy_set', policy: 'default', change: { copies: 1 } } as never }
+  const removal = { params: { id: 3 }, query: { allow_degraded: true } }
+  api.acceptsRisks = () => false
+  const { message } = await failure(api.call('placement.change', { body }), 'confirmation_required')
+  assert.match(message, 'this would ')
+  await failure(api.call('disk.remove', removal), 'confirmation_required')
+  await failure(
+    api.call('peer.remove', { ...removal, params: { name: 'p3' } }),
+    'confirmation_required',
+  )
+  assert.is(await copies(), 3)
+  api.acceptsRisks = () => true
+  await api.call('placement.change', { body })
+  assert.is(await copies(), 1)
+})
+
 test('if_absent accepts equal settings, and changes no volume that exists', async () => {
   answerReservations(0)
   const { settings } = await create({ snapshot_space_max: '1G' })

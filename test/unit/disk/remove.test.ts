@@ -65,10 +65,10 @@ removal('a new drive rebuilds a disk that was given up, but not a removed one', 
   state.disks[0]!.state = 'out'
   const drive = { path: '/dev/failed1', size: null, class: null, wipe: false }
   const disks = disksOf(state, 1, 1)
-  assert.match(String(await disks.add(drive).catch(String)), 'is being removed')
+  assert.match(String(await disks.additions.add(drive).catch(String)), 'is being removed')
   state.given_up.push(1)
-  assert.is((await disks.add(drive)).id, 1)
-  const refusal = await disks.add({ ...drive, encrypt: true }).catch(thrown => thrown)
+  assert.is((await disks.additions.add(drive)).id, 1)
+  const refusal = await disks.additions.add({ ...drive, encrypt: true }).catch(thrown => thrown)
   assert.match(refusal.next, 'to rebuild it on a blank drive')
 })
 

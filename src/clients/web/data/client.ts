@@ -9,6 +9,7 @@ import {
   eventStreamPath,
   fillPath,
   peerHeader,
+  risksHeader,
 } from '../../../api/endpoints.ts'
 import type { ShownObjects } from '../../../api/shown-objects.ts'
 import { fromProblem, type Problem, ShoalError } from '../../../common/errors.ts'
@@ -60,6 +61,8 @@ export class ConsoleClient {
         method,
         headers: {
           ...(input.body && { 'content-type': 'application/json' }),
+          // Only a dialog has a bound client, and its preview has shown the risks.
+          ...(this.#shown && { [risksHeader]: 'yes' }),
           ...(input.peer && { [peerHeader]: input.peer }),
         },
         body: input.body ? JSON.stringify(input.body) : null,

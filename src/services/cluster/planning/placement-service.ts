@@ -41,6 +41,8 @@ export interface ChangeOptions {
   mayBeShort?: boolean | undefined
   /** Transfer rate of one disk, used to estimate the duration. */
   bytesPerSecond?: number | null | undefined
+  /** May refuse the change because of its plan. */
+  check?: ((plan: Forecast) => void) | undefined
 }
 
 /** Plans and commits topology changes. `self` is the name of the local peer. */
@@ -122,7 +124,7 @@ export class PlacementService {
    */
   async change(
     change: TopologyChange,
-    { mayBeShort = false, bytesPerSecond = null }: ChangeOptions = {},
+    { mayBeShort = false, bytesPerSecond = null, check }: ChangeOptions = {},
   ): Promise<Forecast> {
     let plan: Forecast | undefined
     let plannedAt: number | undefined
@@ -141,6 +143,7 @@ export class PlacementService {
         }
         const commands = commandsFor(state, change, after)
         await refuseOversizedSplit(this.#cluster, state, commands)
+        check?.(plan)
         return commands
       })
       .catch(explain)

@@ -58,7 +58,7 @@ export class DiskReplacements {
     // At the old path, the disk keeps its settings by itself.
     const isEncrypted = old.key !== null && wanted.path !== old.path
     const successor = { ...wanted, ...(isEncrypted && { encrypt: true }) }
-    const addition = await disks.planAddition(successor)
+    const addition = await disks.additions.plan(successor)
     const isInPlace = addition.type === 'disk_rebuild'
     if (isInPlace && !addition.disks.includes(id)) {
       throw new ShoalError(

@@ -49,8 +49,10 @@ export interface DiskTaskContext {
   seen: () => Promise<Observations>
   selfId: () => number | null
   disks: {
-    planAddition: (wanted: Successor) => Promise<TopologyChange>
-    add: (wanted: Successor) => Promise<{ id: number }>
+    additions: {
+      plan: (wanted: Successor) => Promise<TopologyChange>
+      add: (wanted: Successor) => Promise<{ id: number }>
+    }
     checkRemoval: (id: number, options: Removal) => Promise<unknown>
     remove: (id: number, options: Removal) => Promise<unknown>
   }
@@ -105,7 +107,7 @@ async function add({ cluster, disks, selfId, examined }: DiskTaskContext, task: 
   const isFirst = examined.delete(task.id)
   const wanted = { ...data.successor, wipe: data.successor.wipe && isFirst }
   const adding = () =>
-    disks.add(wanted).catch(thrown => {
+    disks.additions.add(wanted).catch(thrown => {
       const { code, message, why } = toShoalError(thrown)
       // The data process may still be formatting the disk for an earlier attempt.
       const mayPass = !isFirst && (code === 'exists' || code === 'busy')
