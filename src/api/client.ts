@@ -39,6 +39,11 @@ export interface CallInput<K extends EndpointName> {
   ifId?: number | undefined
 }
 
+/** The typed calls of the API, for code that the daemon runs too. */
+export interface Api extends Pick<ApiClient, 'call'> {
+  onPeer: (name: string) => Api
+}
+
 interface RawReply {
   status: number
   body: string

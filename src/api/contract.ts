@@ -5,7 +5,6 @@ import type { EndpointName } from './endpoints.ts'
 import type { ContractOf } from './route.ts'
 import { accessRoutes } from './routes/access.ts'
 import { alertRoutes } from './routes/alerts.ts'
-import { applyLockRoutes } from './routes/apply-lock.ts'
 import { authorityRoutes } from './routes/authority.ts'
 import { backupExportRoutes } from './routes/backup-exports.ts'
 import { backupRoutes } from './routes/backups.ts'
@@ -14,6 +13,7 @@ import { cacheRoutes } from './routes/cache.ts'
 import { capacityRoutes } from './routes/capacity.ts'
 import { clientRoutes } from './routes/clients.ts'
 import { clusterRoutes } from './routes/cluster.ts'
+import { clusterFileRoutes } from './routes/cluster-file.ts'
 import { clusterRestoreRoutes } from './routes/cluster-restore.ts'
 import { compressionRoutes } from './routes/compression.ts'
 import { configRoutes } from './routes/config.ts'
@@ -74,7 +74,7 @@ export const routes = {
   ...backupExportRoutes,
   ...clusterRestoreRoutes,
   ...scheduleRoutes,
-  ...applyLockRoutes,
+  ...clusterFileRoutes,
   ...identityRoutes,
   ...benchRoutes,
   ...qualifyRoutes,

@@ -67,6 +67,8 @@ export interface Route<P = unknown, Q = unknown, B = unknown, R = unknown> {
    * are those of a backup target, so a witness does that too.
    */
   needsVoter?: boolean | 'no_witness'
+  /** The largest body, if the usual limit is too small. */
+  bodyBytesMax?: number
   /** Returns the name of the only peer that can run a request, so that other peers forward it there. */
   runsOn?: PeerChoice
   /** Whether the body is a file of any size. The handler reads it, and can first refuse the request. */
@@ -92,6 +94,7 @@ interface Schemas<P, Q, B, R> {
   onlyAdds?: boolean
   isRepeated?: (input: RouteInput<In<P>, In<Q>, In<B>>) => Promise<boolean>
   needsVoter?: boolean | 'no_witness'
+  bodyBytesMax?: number
   runsOn?: PeerChoice
   takesFile?: boolean
   isRisky?: boolean
@@ -172,7 +175,7 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
     app.route({
       method,
       url: path,
-      ...(role === 'public' && { bodyLimit: publicBodyBytesMax }),
+      bodyLimit: role === 'public' ? publicBodyBytesMax : route.bodyBytesMax,
       config: {
         role,
         operation: name,

@@ -17,6 +17,7 @@ import { serveConsole } from './console-files.ts'
 import { routes } from './contract.ts'
 import { eventStreamPath } from './endpoints.ts'
 import { streamEvents } from './event-stream.ts'
+import { innerClient } from './inner-client.ts'
 import { compileSchemasLazily } from './lazy-schemas.ts'
 import { describeRoutes, openApiDocument } from './openapi/document.ts'
 import { type RouteTable, register } from './route.ts'
@@ -68,6 +69,8 @@ export async function createServer(
     registerUntypedRoutes(scope, services)
     serveConsole(scope)
   })
+  // The document is also generated without any services.
+  services.clusterFiles?.connect(caller => innerClient(app, caller))
   return app
 }
 

@@ -12,7 +12,6 @@ import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
 import type { ReadCache } from '../disk/read-cache.ts'
 import type { ScrubSchedule } from '../disk/scrub-schedule.ts'
 import type { WriteCacheWatch } from '../disk/write-cache.ts'
-import type { ApplyLock } from '../services/cluster/apply-lock.ts'
 import type { Capacity } from '../services/cluster/capacity/capacity.ts'
 import type { StatusView } from '../services/cluster/health/status.ts'
 import type { History } from '../services/cluster/history.ts'
@@ -77,6 +76,7 @@ import type { ClientProcess } from '../state/documents/flagged-clients.ts'
 import type { Keys } from '../state/keys.ts'
 import type { Devices } from '../ublk/devices.ts'
 import type { Releases } from './releases.ts'
+import type { ClusterFiles } from './routes/cluster-file.ts'
 
 /** Selects at most `limit` entries of the event log. */
 export interface EventQuery {
@@ -127,7 +127,7 @@ export interface Services extends FloatingOperations {
   flattens: Flattens
   snapshots: Snapshots
   schedules: Schedules
-  applyLock: ApplyLock
+  clusterFiles: ClusterFiles
   transfers: Transfers
   sites: SiteServices
   scrubs: Scrubs

@@ -48,7 +48,8 @@ export interface DryRunValues extends ClientValues {
 /** The parsed values of `changeFlags` and the global flags. */
 export interface ChangeValues extends DryRunValues, ConfirmValues {}
 
-function parseRate(text: string): number {
+/** Parses the flag `--rate`. @throws ShoalError `usage`. */
+export function parseRate(text: string): number {
   const rate = parseSize(text)
   if (rate > 0) return rate
   throw new ShoalError('usage', '--rate must be greater than 0', {

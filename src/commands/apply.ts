@@ -1,40 +1,37 @@
 import { dirname, resolve } from 'node:path'
 import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../api/client.ts'
-import {
-  ChangeCommand,
-  type ChangeValues,
-  changeFlags,
-  describeRisks,
-  tryForecast,
-} from '../cli/change-command.ts'
-import { located, parseFile, titleOf } from '../clients/apply/file.ts'
+import type { Contract, Reply } from '../api/contract.ts'
+import { ShoalCommand } from '../cli/base-command.ts'
+import { type ChangeValues, changeFlags, parseRate } from '../cli/change-command.ts'
+import { followTask } from '../cli/follow-task.ts'
+import { formatForecast } from '../cli/format/placement.ts'
+import { hasCode } from '../cli/repeatable.ts'
+import { parseFile } from '../clients/apply/file.ts'
 import { isSingle } from '../clients/apply/kind.ts'
 import { kinds } from '../clients/apply/kinds/index.ts'
-import { RunLock } from '../clients/apply/lock.ts'
-import {
-  type Change,
-  formatChange,
-  neededSections,
-  Planner,
-  readInventory,
-} from '../clients/apply/plan.ts'
 import { ShoalError } from '../common/errors.ts'
+import { exitCode } from '../common/exit-code.ts'
 import { readStandardInput, readTextFile } from '../common/os/bounded-input.ts'
 
-export default class Apply extends ChangeCommand {
+type Request = Contract['cluster_file.apply']['body']
+type Plan = Reply<'cluster_file.plan'>
+
+export default class Apply extends ShoalCommand {
   static override summary = 'Make the configuration of the cluster match a file'
   static override description =
     'The file is TOML or JSON, as shoal cluster dump prints it. Objects and keys that it omits ' +
-    'stay as they are, and a volume that is larger than its size stays so. The command checks ' +
-    'the whole file first, and stops at the first change that the cluster refuses. It can be ' +
-    'repeated. While another run is making changes, it waits for up to two minutes.\n\n' +
+    'stay as they are, and a volume that is larger than its size stays so. The cluster checks ' +
+    'the whole file first, and then makes the changes as a task, which continues if you interrupt ' +
+    'the command. The task stops at the first change that is refused. The command can be ' +
+    'repeated, and waits while another file is being applied.\n\n' +
     'Nothing is deleted without --prune, which spares the volumes of drivers. ' +
     'A change that loses data or redundancy, such as a ' +
     'shorter retention or the deletion of a volume, must be confirmed with the name of the cluster. ' +
     'So must a change of policies or thick volumes that worsens existing volumes.'
   static override examples = [
     '<%= config.bin %> apply cluster.toml --dry-run',
+    '<%= config.bin %> apply cluster.toml --check',
     '<%= config.bin %> apply cluster.toml --prune iscsi_export,host',
     '<%= config.bin %> apply cluster.toml --prune volume --confirm prod',
   ]
@@ -47,6 +44,9 @@ export default class Apply extends ChangeCommand {
   }
   static override flags = {
     ...changeFlags,
+    check: Flags.boolean({
+      description: 'like --dry-run, but exit with 10 if the cluster differs from the file',
+    }),
     prune: Flags.string({
       description: 'delete the objects of this section that the file omits; may be repeated',
       helpValue: 'SECTION',
@@ -60,99 +60,86 @@ export default class Apply extends ChangeCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(Apply)
     const api = this.client(flags)
-    const wanted = parseFile(
-      args.file === '-' ? await readStandardInput('document') : read(args.file),
-    )
-    const readFile = (path: string) => read(resolve(dirname(args.file), path))
-    const pruned = flags.prune ?? []
-    const plan = async (): Promise<Plan> => {
-      const current = await readInventory(api, neededSections(wanted, pruned))
-      const planner = new Planner({ wanted, current }, pruned, { api, readFile })
-      return { planner, changes: await planner.plan() }
-    }
-    const { planner, changes } = await plan()
-    for (const line of planner.describeSpared()) this.note(line)
-    if (flags['dry-run']) return this.#preview(changes, flags)
-    if (changes.length === 0) return this.print(flags.json, resultOf([], false), () => '')
-    const lock = new RunLock(api)
-    await lock.acquire(holder => this.note(`waiting for ${holder}, who is applying a file`))
-    try {
-      // Another run may have changed the cluster since the first plan.
-      await this.#apply(api, await plan(), lock, flags)
-    } finally {
-      await lock.release()
-    }
+    const file = args.file === '-' ? await readStandardInput('document') : read(args.file)
+    const body = { file, ...attachmentsOf(file, dirname(args.file)), prune: flags.prune }
+    if (!flags['dry-run'] && !flags.check) return this.#apply(api, body, flags)
+    const bytes_per_second = parseRate(flags.rate)
+    const plan = await api.call('cluster_file.plan', { body: { ...body, bytes_per_second } })
+    this.#preview(plan, flags.json)
+    if (flags.check && plan.changes.length > 0) process.exitCode = exitCode.degraded
   }
 
-  async #preview(changes: Change[], flags: ApplyFlags): Promise<void> {
-    for (const { note } of changes) if (note) this.note(note)
-    const result = resultOf(changes, true)
-    const text = changes.map(formatChange).join('\n')
+  #preview(plan: Plan, isJson: boolean): void {
+    const { changes, forecast } = plan
+    for (const line of notesOf(plan)) this.note(line)
     for (const { risk } of changes) if (risk) this.note(`needs a confirmation: this would ${risk}`)
-    const placement = placementOf(changes)
-    if (placement && mayForecast(await this.client(flags).call('token.whoami')))
-      return this.previewAfter({ result, text }, placement, flags)
-    this.print(flags.json, result, () => text)
+    const result = { changed: changes.length > 0, dry_run: true, changes, forecast }
+    const parts = [changes.map(one => one.text).join('\n'), forecast && formatForecast(forecast)]
+    this.print(isJson, result, () => parts.filter(Boolean).join('\n\n'))
     if (result.changed) this.note('dry run: nothing was changed')
   }
 
-  async #apply(
-    api: ApiClient,
-    { planner, changes }: Plan,
-    lock: RunLock,
-    flags: ApplyFlags,
-  ): Promise<void> {
-    for (const { note } of changes) if (note) this.note(note)
-    const risks = changes.flatMap(one => one.risk ?? [])
-    const placement = placementOf(changes)
-    if (placement) risks.push(...describeRisks(await tryForecast(api, placement)))
-    if (risks.length > 0)
-      await this.confirmDestructive(risks.join('; '), await planner.confirmationName(), flags)
-    for (const [index, change] of changes.entries()) {
-      try {
-        await lock.confirm()
-        await change.run()
-      } catch (thrown) {
-        this.note(
-          `${index} of ${changes.length} changes were made; apply the file again to continue`,
-        )
-        throw located(titleOf(change.kind, change.name), thrown)
-      }
-      if (!flags.json) this.log(formatChange(change))
+  async #apply(api: ApiClient, body: Request, flags: ChangeValues): Promise<void> {
+    const { changes, task: id } = await this.#start(api, body, flags)
+    const printMade = (count: unknown) => {
+      if (!flags.json) for (const { text } of changes.slice(0, Number(count))) this.log(text)
     }
-    this.print(flags.json, resultOf(changes, false), () => '')
+    if (id === undefined)
+      return this.print(flags.json, { changed: false, dry_run: false, changes }, () => '')
+    await followTask(api, id, text => this.note(text)).catch(async thrown => {
+      const { result } = await api.call('task.show', { params: { id } })
+      const { made = 0, total } = (result ?? {}) as { made?: number; total?: number }
+      printMade(made)
+      if (total)
+        this.note(`${made} of ${total} changes were made; apply the file again to continue`)
+      throw thrown
+    })
+    printMade(changes.length)
+    this.print(flags.json, { changed: true, dry_run: false, changes, task: id }, () => '')
+  }
+
+  /** Sends the file until the cluster accepts it. That may need a confirmation, or the end of another run. */
+  async #start(api: ApiClient, body: Request, flags: ChangeValues): Promise<Plan> {
+    try {
+      const plan = await api.call('cluster_file.apply', { body })
+      if (!body.risks) for (const line of notesOf(plan)) this.note(line)
+      return plan
+    } catch (thrown) {
+      if (hasCode(thrown, 'busy') && typeof thrown.data?.task === 'string') {
+        this.note(`waiting, because ${thrown.message}`)
+        await followTask(api, thrown.data.task, null).catch(() => undefined)
+        return this.#start(api, body, flags)
+      }
+      if (!hasCode(thrown, 'confirmation_required')) throw thrown
+      const { risks, confirm, notes } = thrown.data as Pick<Plan, 'risks' | 'confirm' | 'notes'>
+      for (const line of notes) this.note(line)
+      await this.confirmDestructive(risks.join('; '), confirm!, flags)
+      return this.#start(api, { ...body, risks, confirm: confirm! }, flags)
+    }
   }
 }
 
-type ApplyFlags = ChangeValues & { json: boolean }
-
-interface Plan {
-  planner: Planner
-  changes: Change[]
-}
-
-function resultOf(changes: Change[], dry_run: boolean) {
-  const shown = changes.map(
-    ({ run: _, check: _check, placement: _step, risk = null, note = null, ...one }) => ({
-      ...one,
-      risk,
-      note,
-    }),
-  )
-  return { changed: changes.length > 0, dry_run, changes: shown }
-}
-
-function placementOf(changes: Change[]) {
-  const steps = changes.flatMap(one => one.placement ?? [])
-  return steps.length > 0 ? ({ type: 'steps', steps } as const) : null
+function notesOf({ notes, changes }: Plan): string[] {
+  return [...notes, ...changes.flatMap(one => one.note ?? [])]
 }
 
 /**
- * Returns whether a token may request a forecast. A forecast covers the whole cluster, so it needs
- * an operator or an admin without a prefix.
+ * Reads the files that a cluster file names, and the credentials in the environment if a bucket needs them.
+ * The cluster does not choose which files it gets.
  */
-function mayForecast({ role, prefix }: { role: string; prefix?: string }): boolean {
-  return prefix === undefined && (role === 'operator' || role === 'admin')
+function attachmentsOf(file: string, dir: string): Pick<Request, 'files' | 'credentials'> {
+  const entries = [...parseFile(file).values()].flat()
+  const paths = entries.flatMap(entry =>
+    Object.entries(entry).flatMap(([key, path]) => (key.endsWith('_file') ? String(path) : [])),
+  )
+  const files = Object.fromEntries(paths.map(path => [path, read(resolve(dir, path))]))
+  const needsCredentials = entries.some(
+    one => String(one.url).startsWith('s3:') && !one.credentials_file && !one.peer_credentials,
+  )
+  const lines = ['AWS_ACCESS_KEY_ID', 'AWS_SECRET_ACCESS_KEY', 'AWS_SESSION_TOKEN'].map(
+    name => `${name} = ${process.env[name] ?? ''}`,
+  )
+  return { files, ...(needsCredentials && { credentials: ['[default]', ...lines].join('\n') }) }
 }
 
 function read(path: string): string {

@@ -29,6 +29,6 @@ export const exitCodeMeanings: Record<ExitCode, string> = {
   6: 'The operation was refused because data or redundancy would be lost.',
   7: 'The daemon or a majority of voters is unreachable.',
   8: 'The command timed out; the operation continues in the background.',
-  10: 'The cluster is degraded.',
+  10: 'The cluster is degraded, or differs from the file that was checked.',
   130: 'Interrupted by Ctrl-C.',
 }

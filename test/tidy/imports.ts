@@ -125,7 +125,7 @@ const exceptions: Record<string, readonly string[]> = {
   'src/cli/rescue.ts': ['native', 'data/generated'],
   'src/cli/transfer.ts': ['native'],
   'src/commands/apply.ts': ['clients/apply'],
-  'src/commands/cluster/dump.ts': ['clients/apply'],
+  'src/daemon/cluster-files/cluster-files.ts': ['clients/apply'],
   'src/commands/csi.ts': ['drivers/csi'],
   'src/commands/libvirt-hook.ts': ['drivers/hypervisors'],
   'src/commands/opennebula-driver.ts': ['drivers/hypervisors'],

@@ -5,6 +5,7 @@ import { TLSSocket } from 'node:tls'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { ShoalError } from '../../common/errors.ts'
 import { type Caller, type Role, requireRole } from '../../common/roles.ts'
+import { innerCallerOf } from '../inner-client.ts'
 import type { Services } from '../services.ts'
 import { FailedAttempts } from './failed-attempts.ts'
 import { signalOf } from './request-signal.ts'
@@ -52,7 +53,7 @@ export function guardRoutes(app: FastifyInstance, services: Services): void {
       requireScopedOperation(request.caller, config.operation, `${request.method} ${url}`)
     request.ended = signalOf(services, request, reply)
     // An operation may take hours without any traffic.
-    request.raw.socket.setTimeout(0)
+    if (!innerCallerOf(request)) request.raw.socket.setTimeout(0)
   })
 }
 
@@ -61,6 +62,8 @@ export function guardRoutes(app: FastifyInstance, services: Services): void {
  * @throws ShoalError `unauthorized` if a remote request has no valid credentials.
  */
 export async function identifyCaller(services: Services, request: FastifyRequest): Promise<Caller> {
+  const inner = innerCallerOf(request)
+  if (inner) return inner
   const { socket, headers } = request.raw
   if (!(socket instanceof TLSSocket))
     return {

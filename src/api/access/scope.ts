@@ -72,8 +72,9 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'task.show': none,
   'task.cancel': none,
   'identity.list': none,
-  'apply.lock': none,
-  'apply.unlock': none,
+  // Each request that these make for the file is checked by itself.
+  'cluster_file.plan': none,
+  'cluster_file.apply': none,
   'named_schedule.list': none,
   'device.list': none,
   'export.list': none,

@@ -27,11 +27,14 @@ export const bucketKeys = {
   virtual_hosted: is.writeOnly(is.flag),
 }
 
+/** The keys of a bucket that the cluster stores among its credentials. */
+export const bucketSecrets = ['credentials_file', 'endpoint_ca_file', 'proxy'] as const
+
 /**
  * Returns the fields of a request for these keys, with the contents of the files that they name.
  * @throws ShoalError `usage` if the URL, a file or the credentials are missing.
  */
-export function bucketRequest(keys: Values<typeof bucketKeys>, { readFile }: Context) {
+export function bucketRequest(keys: Values<typeof bucketKeys>, { readFile, credentials }: Context) {
   const { peer_credentials, proxy, virtual_hosted } = keys
   const read = (path: string | undefined) => (path === undefined ? null : readFile(path))
   const place = required(keys.url, 'url')
@@ -45,7 +48,7 @@ export function bucketRequest(keys: Values<typeof bucketKeys>, { readFile }: Con
     region: keys.region ?? null,
     ca: read(keys.endpoint_ca_file),
     ...(hasCredentials
-      ? parseCredentials(read(keys.credentials_file), process.env)
+      ? parseCredentials(read(keys.credentials_file) ?? credentials ?? null, {})
       : { access_key_id: null, secret_access_key: null }),
   }
 }

@@ -1,6 +1,6 @@
 // The interface of a kind of object in a cluster file, such as `[[volume]]`. A kind declares its keys,
 // reads its objects from the API, and turns a difference into API calls. `plan.ts` does the rest.
-import type { ApiClient, CallInput } from '../../api/client.ts'
+import type { Api, CallInput } from '../../api/client.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Field, Table } from './fields.ts'
 
@@ -25,7 +25,9 @@ export interface Step {
   placement?: PlacementStep | undefined
   /** Asks the cluster whether it would accept the step, where planning cannot know that. */
   check?: () => Promise<unknown>
-  run: () => Promise<unknown>
+  /** The ID of the object, if the risk concerns that one and no successor with its name. */
+  id?: number
+  run: (signal?: AbortSignal) => Promise<unknown>
 }
 
 /**
@@ -33,9 +35,11 @@ export interface Step {
  * planned.
  */
 export interface Context {
-  api: ApiClient
+  api: Api
   /** Reads a file that the cluster file names. @throws ShoalError `usage`. */
   readFile: (path: string) => string
+  /** The text of a credentials file, for the buckets whose entries name none. */
+  credentials?: string | undefined
   /** Returns an object as it will be after the plan has run. @throws ShoalError `not_found`. */
   require: (section: string, name: string) => Table
   /** Returns whether the file has an entry for an object. */
@@ -57,8 +61,10 @@ export interface Kind<F extends Fields = Fields, Id extends keyof F = keyof F> {
    * Whether objects of this kind are deleted before all other steps, to make room for those steps.
    */
   isRemovedFirst?: boolean
+  /** The write-only keys of which a plan notices a change. `AppliedSecrets` must know the section. */
+  secrets?: (keyof F & string)[]
   /** Returns the existing objects. Lists are sorted. */
-  read(api: ApiClient): Promise<Entry<F, Id>[]>
+  read(api: Api): Promise<Entry<F, Id>[]>
   /** Returns the sections and names of the objects that `wanted` refers to. */
   references?(wanted: Entry<F, Id>): [section: string, name: string | undefined][]
   /**
@@ -66,6 +72,15 @@ export interface Kind<F extends Fields = Fields, Id extends keyof F = keyof F> {
    * which those can differ from the entry's own values.
    */
   adjust?(wanted: Entry<F, Id>, current: Entry<F, Id>): Values<F>
+  /**
+   * Returns which of the objects that the file omits takes the place of `wanted`, which does not exist,
+   * with the entry that this one must match, and a note.
+   */
+  standIn?(
+    wanted: Entry<F, Id>,
+    unlisted: Entry<F, Id>[],
+    context: Context,
+  ): { entry: Entry<F, Id>; note: string } | undefined
   /** Returns whether the write-only keys differ, for a kind that can find out. */
   hasHiddenChange?(wanted: Entry<F, Id>, current: Entry<F, Id>, context: Context): Promise<boolean>
   create(wanted: Entry<F, Id>, context: Context): Step | Promise<Step>
@@ -78,6 +93,7 @@ export interface Kind<F extends Fields = Fields, Id extends keyof F = keyof F> {
     changes: Values<F>,
     context: Context,
     wanted: Entry<F, Id>,
+    isSecretNew: boolean,
   ): Step | Promise<Step>
   /** Returns why `--prune` must keep an object that the file omits, if it must. */
   whySpared?(current: Entry<F, Id>): string | undefined

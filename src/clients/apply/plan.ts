@@ -1,7 +1,7 @@
 // Compares a cluster file with the cluster, and returns the changes that make the cluster match
 // (docs/internals/commands.md). Planning changes nothing.
 import { isDeepStrictEqual } from 'node:util'
-import type { ApiClient } from '../../api/client.ts'
+import type { Api } from '../../api/client.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Table } from './fields.ts'
 import { formatEntry, formatValue, type Inventory, located, nameOf, titleOf } from './file.ts'
@@ -15,6 +15,15 @@ export interface Change extends Step {
   name: string
   from: Table
   to: Table
+  /** The secrets that the step gives to the object. They are never shown. */
+  secret?: string | undefined
+}
+
+/** How a plan reaches the cluster and the secrets. Without `isSecretNew`, it compares no secret. */
+export interface Access extends Pick<Context, 'api' | 'readFile' | 'credentials'> {
+  isSecretNew?:
+    | ((wanted: { kind: string; name: string; secret: string }) => Promise<boolean>)
+    | undefined
 }
 
 /**
@@ -39,7 +48,7 @@ export function neededSections(wanted: Inventory, pruned: readonly string[]): Se
 
 /** Reads the objects of all `sections`, including every acknowledged change. */
 export async function readInventory(
-  api: ApiClient,
+  api: Api,
   sections = new Set(kinds.map(kind => kind.section)),
 ): Promise<Inventory> {
   await api.call('volume.list', { query: { current: true, usage: false, limit: 1 } })
@@ -53,6 +62,8 @@ export class Planner {
   readonly #current: Map<Kind, Map<string, Table>>
   readonly #pruned: readonly string[]
   readonly #context: Context
+  readonly #isSecretNew: Access['isSecretNew']
+  readonly #standIns: string[] = []
 
   /**
    * Prepares the comparison of a cluster file (`wanted`) with the cluster (`current`). The objects
@@ -61,11 +72,12 @@ export class Planner {
   constructor(
     { wanted, current }: { wanted: Inventory; current: Inventory },
     pruned: readonly string[],
-    access: Pick<Context, 'api' | 'readFile'>,
+    { isSecretNew, ...access }: Access,
   ) {
     this.#wanted = byName(wanted)
     this.#current = byName(current)
     this.#pruned = pruned
+    this.#isSecretNew = isSecretNew
     this.#context = {
       ...access,
       require: (section, name) => this.#require(section, name),
@@ -80,6 +92,7 @@ export class Planner {
   async plan(): Promise<Change[]> {
     const updates: Change[] = []
     for (const kind of kinds) {
+      if (kind.standIn) this.#acceptStandIns(kind)
       for (const [name, entry] of this.#wanted.get(kind)!) {
         const update = await this.#update(kind, name, entry).catch(thrown => {
           throw located(titleOf(kind.section, name), thrown)
@@ -93,8 +106,36 @@ export class Planner {
     return [...first, ...updates, ...last]
   }
 
+  /** Describes what stays although it differs from the file. Call it after `plan`. */
+  notes(): string[] {
+    return [...this.#standIns, ...this.#describeSpared()]
+  }
+
+  /** Replaces each entry for which another object stands in by an entry for that object. */
+  #acceptStandIns(kind: Kind): void {
+    const wanted = this.#wanted.get(kind)!
+    for (const [name, entry] of [...wanted]) {
+      if (this.#current.get(kind)!.has(name)) continue
+      const unlisted = this.#unlisted(kind).map(([, one]) => one)
+      const found = kind.standIn!(entry, unlisted, this.#context)
+      if (!found) continue
+      wanted.delete(name)
+      wanted.set(nameOf(kind, found.entry), found.entry)
+      this.#standIns.push(found.note)
+    }
+  }
+
+  /** Returns the secrets of an entry with the contents of their files, or undefined if it has none. */
+  #secretOf({ secrets = [] }: Kind, entry: Table): string | undefined {
+    const given = secrets.filter(key => entry[key] !== undefined)
+    if (given.length === 0 || !this.#isSecretNew) return undefined
+    const contentOf = (key: string) =>
+      key.endsWith('_file') ? this.#context.readFile(String(entry[key])).trim() : entry[key]
+    return JSON.stringify(given.map(key => [key, contentOf(key)]))
+  }
+
   /** Describes the objects that are not pruned although the file omits them, on one line for each reason. */
-  describeSpared(): string[] {
+  #describeSpared(): string[] {
     return this.#pruned.map(kindOf).flatMap(kind => {
       const byReason = Map.groupBy(this.#unlisted(kind), ([, entry]) => kind.whySpared?.(entry))
       return [...byReason].flatMap(([why, objects]) => {
@@ -116,7 +157,8 @@ export class Planner {
     for (const [section, other] of kind.references?.(entry) ?? [])
       if (other !== undefined) this.#require(section, other)
     const current = this.#current.get(kind)!.get(name)
-    const subject = { kind: kind.section, name }
+    const secret = this.#secretOf(kind, entry)
+    const subject = { kind: kind.section, name, secret }
     if (!current) {
       const to = pick(formatEntry(kind, entry), key => !kind.id.includes(key))
       return { action: 'create', ...subject, from: {}, to, ...(await kind.create(entry, context)) }
@@ -129,9 +171,11 @@ export class Planner {
       !isDeepStrictEqual(wanted[key], current[key])
     const keys = Object.keys(wanted).filter(differs)
     const isHidden = await kind.hasHiddenChange?.(wanted, current, context)
-    if (keys.length === 0 && !isHidden) return undefined
+    const isSecretNew = secret !== undefined && (await this.#isSecretNew!({ ...subject, secret }))
+    if (keys.length === 0 && !isHidden && !isSecretNew) return undefined
     const from = pick(formatEntry(kind, current), differs)
     const to = pick(formatEntry(kind, wanted), differs)
+    if (isSecretNew) to.secret = 'new'
     const fixed = keys.find(key => kind.fixed?.[key])
     if (fixed) {
       const values = `from ${formatValue(from[fixed] ?? 'none')} to ${formatValue(to[fixed])}`
@@ -145,7 +189,7 @@ export class Planner {
       ...subject,
       from,
       to,
-      ...(await kind.change(current, changes, context, wanted)),
+      ...(await kind.change(current, changes, context, wanted, isSecretNew)),
     }
   }
 

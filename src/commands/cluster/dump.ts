@@ -1,6 +1,4 @@
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { formatToml, toDocument } from '../../clients/apply/file.ts'
-import { readInventory } from '../../clients/apply/plan.ts'
 
 export default class ClusterDump extends ShoalCommand {
   static override summary = 'Print the configuration of the cluster as a file'
@@ -12,7 +10,8 @@ export default class ClusterDump extends ShoalCommand {
 
   async run(): Promise<void> {
     const { flags } = await this.parse(ClusterDump)
-    const document = toDocument(await readInventory(this.client(flags)))
-    this.print(flags.json, document, () => formatToml(document))
+    const query = { format: flags.json ? 'json' : 'toml' } as const
+    const { file } = await this.client(flags).call('cluster_file.dump', { query })
+    this.print(flags.json, flags.json && JSON.parse(file), () => file)
   }
 }

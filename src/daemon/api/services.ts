@@ -25,7 +25,6 @@ import { whileFrozen } from '../../filesystems/freeze.ts'
 import { Fstab } from '../../filesystems/fstab.ts'
 import { whileGuestsFrozen } from '../../filesystems/guest-freeze.ts'
 import { findGuests } from '../../filesystems/guests.ts'
-import { ApplyLock } from '../../services/cluster/apply-lock.ts'
 import { Capacity } from '../../services/cluster/capacity/capacity.ts'
 import type { SmartData } from '../../services/cluster/disks/smart-findings.ts'
 import { eventsWithin, withNamedSubjects } from '../../services/cluster/event-subjects.ts'
@@ -173,7 +172,6 @@ export function buildServices(init: ServicesInit): Services {
     ...space,
     clones: new Clones(cluster, { snapshots, random: systemRandom, presenceOf }),
     schedules: new Schedules(cluster),
-    applyLock: new ApplyLock(cluster),
     ...transfer,
     scrubs: new Scrubs(cluster, scrubs),
     bench: new Bench(cluster, selfId, () => openConnection(paths.dataSocket, clock)),

@@ -13,12 +13,14 @@ import { RecordedTasks } from '../../services/cluster/tasks/recorded-tasks.ts'
 import { scrubTasks } from '../../services/cluster/tasks/scrub-tasks.ts'
 import { TaskControl } from '../../services/cluster/tasks/task-control.ts'
 import { type TaskView, taskView } from '../../services/cluster/tasks/task-view.ts'
+import { Secrets } from '../../services/credentials/secrets.ts'
 import type { ProtectionTasks } from '../../services/protection/tasks.ts'
 import type { TaskKind } from '../../services/tasks/task-kind.ts'
 import { TaskRunner } from '../../services/tasks/task-runner.ts'
 import { importTask } from '../../services/volume/imports/import-task.ts'
 import { Imports } from '../../services/volume/imports/imports.ts'
 import { Workspaces } from '../../services/volume/imports/workspaces.ts'
+import { ClusterFileService } from '../cluster-files/cluster-files.ts'
 import { readDiskReports, readObservations } from '../own-report.ts'
 import type { PeerState } from '../peer-state.ts'
 import type { ServicesInit } from './services.ts'
@@ -52,7 +54,9 @@ export function taskServices(init: ServicesInit, parts: Parts) {
     workspaces: new Workspaces(paths.importDir),
     socketPath: paths.nbdSocket,
   }
+  const clusterFiles = new ClusterFileService(cluster, new Secrets(cluster, paths), selfId)
   const kinds = [
+    clusterFiles.taskKind,
     diskReplacementTask(forDisks),
     peerReplacementTask(parts.replacements),
     importTask(forImports),
@@ -67,6 +71,7 @@ export function taskServices(init: ServicesInit, parts: Parts) {
     taskControl: new TaskControl(cluster, { ...controlled, list, runningScrubs }),
     diskReplacements: new DiskReplacements(forDisks, placement),
     imports: new Imports(forImports, selfId),
+    clusterFiles,
     recordedTasks: recorded,
     taskRunner: new TaskRunner({ cluster, clock, loops, selfId, kinds }),
   }

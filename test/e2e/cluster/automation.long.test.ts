@@ -56,10 +56,10 @@ function inventoryLine(peer: DemoPeer): string {
 }
 
 /** Runs the playbook, and returns the number of changed tasks of each host. */
-async function play(): Promise<number[]> {
+async function play(...flags: string[]): Promise<number[]> {
   const program = installedProgram('ansible-core', '/usr/bin/ansible-playbook')
   const env = { ...process.env, LC_ALL: 'C.UTF-8', ANSIBLE_PIPELINING: 'true' }
-  const child = spawn(program, ['-i', 'inventory', 'shoal.yaml'], { cwd: demo.dir, env })
+  const child = spawn(program, ['-i', 'inventory', 'shoal.yaml', ...flags], { cwd: demo.dir, env })
   child.stdin.end()
   const [out, errors, [code]] = await Promise.all([
     text(child.stdout),
@@ -79,6 +79,13 @@ test("the guide's playbook builds a cluster, and changes nothing in a second run
   assert.equal(await play(), [0, 0, 0])
   const [exported] = await apiOf(peers[2]!).call('export.list')
   assert.equal([exported!.volume, exported!.peer], ['build', 'p2'])
+})
+
+test('with --check, the playbook reports drift and changes nothing', async () => {
+  assert.equal(await play('--check'), [0, 0, 0])
+  await shoal('volume set build --iops-max 7')
+  assert.equal(await play('--check'), [1, 0, 0])
+  assert.is(await outcome(`apply ${inDir('cluster.toml')}`), true)
 })
 
 test('the playbook creates no second cluster on a new host at the head of the group', async () => {

@@ -1,14 +1,19 @@
 // Applies, changes, dumps and prunes the sections of a cluster file that need a second site or a real peer.
 // test/unit/cli/apply.test.ts covers the planner, and test/e2e/shares/shares.long.test.ts the shares.
 
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { ApiClient } from '../../../src/api/client.ts'
 import { findFreePorts } from '../../../src/clients/demo/free-port.ts'
 import { systemRandom } from '../../../src/common/random.ts'
+import type { ClusterState } from '../../../src/data/state.ts'
 import { before } from '../../helpers/before.ts'
+import { askData } from '../../helpers/cluster/data-socket.ts'
 import { Site } from '../../helpers/cluster/site.ts'
+import { failure } from '../../helpers/fixtures/api-fixture.ts'
+import { imageOf, importedDisk, outcomeOf, serveFile } from '../../helpers/scenarios/tasks.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('cluster file of a site')
@@ -90,6 +95,54 @@ test('two runs with different files at the same time leave no mixture', async ()
   const raced = (await site.api.call('volume.list')).filter(one => names.includes(one.name))
   const weights = new Set(raced.map(one => one.weight))
   assert.is(weights.size, 1, `the volumes have the weights ${[...weights]}`)
+})
+
+test('an image is imported and cloned, and --check reports drift', async () => {
+  const url = await serveFile(await imageOf(site))
+  const file = `
+    [[volume]]\nname = "image"\nimport = "${url}"\nsnapshot = "base"\nlabels = { os = "debian" }
+    [[volume]]\nname = "vm"\nfrom = "image@base"\niops_max = 500`
+  assert.is((await apply(file)).length, 2)
+  await site.assertContent('vm', importedDisk)
+  await site.run(`apply ${inDir('cluster.toml')} --check`)
+  await site.run('volume set vm --iops-max 9000')
+  assert.match(await site.run(`apply ${inDir('cluster.toml')} --check`, 10), 'iops_max 9000 -> 500')
+})
+
+test('a secret is set again if its file or the stored one has changed', async () => {
+  const file = `[[host]]\nname = "esx"\ninitiators = ["iqn.2026-01.test:esx"]\nchap = "one_way"\nsecret_file = "secret"`
+  writeFileSync(inDir('secret'), 'the-first-secret\n')
+  await apply(file)
+  writeFileSync(inDir('secret'), 'the-second-secret\n')
+  assert.equal(await apply(file), ['change host esx: secret "new"'])
+  await site.run('host set esx --chap')
+  assert.equal(await apply(file), ['change host esx: secret "new"'])
+  const history = JSON.stringify(await site.api.call('history.list'))
+  assert.match(history, 'host.set')
+  assert.not.match(history, 'second-secret')
+})
+
+test('the API applies a file as its sender, confirms risks, and stops at a refusal', async () => {
+  await site.run('project create lab')
+  const body = { name: 'lab', role: 'operator', project: 'lab', ttl_ms: 3_600_000 } as const
+  const { token } = await site.api.call('token.create', { body })
+  const { url, ca_file } = site.peer('p1')
+  const tenant = new ApiClient({ url, token, ca: readFileSync(ca_file, 'utf8') })
+  const send = (names: string[], more = {}) => {
+    const file = JSON.stringify({ volume: names.map(name => ({ name, size: '1MiB' })) })
+    return tenant.call('cluster_file.apply', { body: { file, ...more } })
+  }
+  const { state, error, result } = await outcomeOf(tenant, (await send(['lab-a', 'foreign'])).task!)
+  assert.equal([state, error?.code, result], ['failed', 'denied', { made: 1, total: 2 }])
+  const prune = ['volume']
+  await failure(send(['lab-b'], { prune }), 'confirmation_required')
+  await failure(send(['lab-b'], { prune, confirm: 'lab-', risks: [] }), 'confirmation_required')
+  const started = await send(['lab-b'], { prune, confirm: 'lab-' })
+  assert.is((await outcomeOf(tenant, started.task!)).state, 'done')
+  const [entry] = await site.api.call('history.list', { query: { match: 'volume.delete' } })
+  assert.equal([entry!.actor, entry!.origin], ['token lab', 'cluster file'])
+  const { documents } = await askData<ClusterState>(site.peer('p1').dir, 'state.get')
+  assert.not.ok(documents.some(one => one.key.startsWith('apply-file/')))
 })
 
 test.run()

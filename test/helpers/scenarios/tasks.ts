@@ -85,6 +85,27 @@ async function diskOfP2(site: Site) {
 
 /** The scenarios. */
 export const scenarios: Record<string, Scenario> = {
+  'apply of a cluster file': async (site, name) => {
+    const host = {
+      name,
+      initiators: [`iqn.2026-01.test:${name}`],
+      chap: 'one_way',
+      secret_file: 's',
+    }
+    const volume = [{ name, size: '1MiB', labels: { team: 'shop' } }]
+    const body = {
+      file: JSON.stringify({ host: [host], volume }),
+      files: { s: 'a-secret-of-a-host' },
+    }
+    return {
+      start: async api => ({ task: (await api.call('cluster_file.apply', { body })).task! }),
+      check: async ({ state, message, result }) => {
+        assert.is(state, 'done', message!)
+        assert.equal(result, { made: 2, total: 2 })
+        assert.equal((await site.api.call('cluster_file.plan', { body })).changes, [])
+      },
+    }
+  },
   'import of a URL': async (site, volume) => {
     const url = await serveFile(await imageOf(site))
     const body = { volume, url, snapshot: 'base', policy: null, block_size: 512 } as const

@@ -34,7 +34,7 @@ const unnamed = `token.whoami sign_in.end version.show peer.list peer.show polic
   project.list volume.list volume.list_deleted task.list task.show task.cancel
   device.list export.list
   event.list history.list backup.status transfer.hold transfer.end channel.wait
-  host.list named_schedule.list apply.lock apply.unlock identity.list`.split(/\s+/)
+  host.list named_schedule.list cluster_file.plan cluster_file.apply identity.list`.split(/\s+/)
 
 const [policy, target] = ['default', 't']
 /** The other operations of such a token, each with input that names the volume `v` at every place. */
@@ -184,7 +184,8 @@ test('every route admits the kinds of token that the table lists, and no others'
   const wrong: string[] = []
   for (const { name, line, required } of guarded) {
     if (adminOnly.some(pattern => pattern.test(name))) assert.is(required, 'admin', name)
-    if (!line.startsWith('GET') && name !== 'sign_in.end') assert.is.not(required, 'viewer', name)
+    if (!line.startsWith('GET') && !['sign_in.end', 'cluster_file.plan'].includes(name))
+      assert.is.not(required, 'viewer', name)
     const check = async ({ kind, role, isScoped, token }: (typeof kinds)[number]) => {
       // Forwarding follows the authorization, so the unknown peer keeps the request from running.
       const [status] = await send(line, { ...bearer(token), 'shoal-peer': 'none' })

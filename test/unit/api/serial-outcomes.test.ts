@@ -22,7 +22,7 @@ const namesIn = ({ input }: RouteRequest): string[] =>
 
 test('a request can be derived for every route that does not use a device or a connection', () => {
   const local =
-    /^(disk\.add|disk\.replace|cache\.add|key\.set|transfer\.|qualify\.|backup_export\.|nbd\.set|nvme\.set)/
+    /^(disk\.(add|replace)|cache\.add|(key|nbd|nvme)\.set)|^(cluster_file|transfer|qualify|backup_export)\./
   assert.equal(
     routeRequests().unknown.filter(operation => !local.test(operation)),
     [],

@@ -1,8 +1,6 @@
 // Tests the parser, the planner and the dump of cluster files against the API and the real state machine.
 // test/e2e/cluster/automation.long.test.ts covers the exports, the backups and the command itself.
 
-import { writeFileSync } from 'node:fs'
-import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { visibleLabels } from '../../../src/clients/apply/applied-labels.ts'
@@ -22,7 +20,6 @@ import { type ApiFixture, startApi } from '../../helpers/fixtures/api-fixture.ts
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { createVolume, takeSnapshot } from '../../helpers/fixtures/tenant-fixture.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
-import { until } from '../../helpers/until.ts'
 import { digestOf } from '../gossip/fixtures.ts'
 
 const test = suite('cluster files')
@@ -306,26 +303,23 @@ test('a project is created, changed and pruned, and keeps its prefix', async () 
   assert.equal(await apply('[[policy]]\nname = "default"', 'project'), ['delete project lab'])
 })
 
-test('a run waits for the one that is making changes, and plans after it', async () => {
-  const { api, dir } = fixture
-  const file = join(dir, 'second.toml')
-  const entry = (weight: number) => `[[volume]]\nname = "shared"\nsize = "1MiB"\nweight = ${weight}`
-  writeFileSync(file, entry(7))
-  const first = { run: '1'.repeat(16), renews: false }
-  assert.is((await api.call('apply.lock', { body: first })).held_by, null)
-  const { applyLock } = fixture.services
-  const take = applyLock.take.bind(applyLock)
-  let hasAsked = false
-  applyLock.take = (...args) => take(...args).finally(() => (hasAsked = true))
-  const second = runShoal(['apply', file, '--server', api.socketPath])
-  await until('the second run', async () => hasAsked)
-  await apply(entry(5))
-  await api.call('apply.unlock', { body: { run: first.run } })
-  const { code, stdout, stderr } = await second
-  assert.equal([code, stdout.trim()], [0, 'change volume shared: weight 5 -> 7'])
-  assert.match(stderr, 'who is applying a file')
-  const late = await api.call('apply.lock', { body: { ...first, renews: true } })
-  assert.is(late.held_by, 'another run')
+test('an export that has moved to another peer stays there, also with --prune', async () => {
+  const entry = 'nbd_export = [{ volume = "vm", peer = "p2" }]'
+  await createVolume(fixture.api, 'vm')
+  await fixture.api.call('export.create', { body: { volume: 'vm', kind: 'nbd' } })
+  assert.equal(await plan(entry, 'nbd_export'), [])
+})
+
+test('the origin of a new volume is checked before anything changes', async () => {
+  const wrong = {
+    'from = "none@s"': 'snapshot none@s does not exist',
+    'from = "vm"': 'expected VOLUME@SNAPSHOT',
+    'import = "disk.qcow2"': 'expected a URL',
+    'import = "https://a.test/b"\nfrom = "vm@s"': 'only one of',
+    'size = "1MiB"\nsnapshot = "s"': 'expected "import"',
+  }
+  for (const [keys, error] of Object.entries(wrong))
+    assert.match(await refusal(`[[volume]]\nname = "new"\n${keys}`), error)
 })
 
 test.run()

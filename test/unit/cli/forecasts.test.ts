@@ -30,13 +30,6 @@ function shoal(line: string, input = '') {
   return runShoal([...line.split(' '), '--server', fixture.api.socketPath], { input })
 }
 
-/** Returns what was proposed, apart from the lock that a run of `apply` holds. */
-function changes() {
-  return fixture.data.proposals.filter(
-    one => one.type !== 'write_documents' || !one.writes[0]!.key.startsWith('apply-lock/'),
-  )
-}
-
 async function forecastOf(line: string, input = ''): Promise<Forecast> {
   const { code, stdout, stderr } = await shoal(`${line} --dry-run --json`, input)
   assert.is(code, 0, stderr)
@@ -54,13 +47,13 @@ test('a cluster file has one forecast for all policies, and its risks need a con
   ])
   assert.equal([moved, risks.map(risk => risk.code)], [12, ['slower_media']])
   assert.match((await shoal('apply -', file)).stderr, /from flash to hard disks.*--confirm/s)
-  assert.equal(changes(), [])
+  assert.equal(fixture.data.proposals, [])
 })
 
 test('a new policy provides what its dry run has shown', async () => {
   const create = 'policy create hybrid --class flash:1,hdd:2'
   const planned = await forecastOf(create)
-  assert.equal([planned.moved, changes()], [0, []])
+  assert.equal([planned.moved, fixture.data.proposals], [0, []])
   assert.is((await shoal(create)).code, 0)
   const { effects } = await fixture.api.call('placement.plan', {
     body: { change: { type: 'none' }, bytes_per_second: null },

@@ -1,6 +1,6 @@
 // The sections `[[backup_target]]` and `[[backup_verification]]` of a cluster file.
 import { ShoalError } from '../../../common/errors.ts'
-import { bucketKeys, bucketRequest } from '../bucket-keys.ts'
+import { bucketKeys, bucketRequest, bucketSecrets } from '../bucket-keys.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, type Entry, required } from '../kind.ts'
 
@@ -20,6 +20,7 @@ export const backupTargets = defineKind({
   section: 'backup_target',
   fields,
   id: ['name'],
+  secrets: [...bucketSecrets, 'key_file'],
   read: async api =>
     (await api.call('backup_target.list'))
       .filter(one => !one.as_of)

@@ -5,7 +5,7 @@ import { formatInterval } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { parseMoveRate } from '../../../common/move-rate.ts'
 import { formatExactSize, parseSize } from '../../../common/units.ts'
-import { bucketKeys, bucketRequest } from '../bucket-keys.ts'
+import { bucketKeys, bucketRequest, bucketSecrets } from '../bucket-keys.ts'
 import * as is from '../fields.ts'
 import { defineKind } from '../kind.ts'
 
@@ -111,6 +111,7 @@ export const rebalance = defineKind({
 export const tieBreaker = defineKind({
   section: 'tie_breaker',
   fields: { ...bucketKeys, region: is.writeOnly(is.text) },
+  secrets: [...bucketSecrets],
   id: [] as never[],
   read: async api => {
     const { url, endpoint } = await api.call('tie_breaker.show')

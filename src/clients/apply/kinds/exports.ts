@@ -1,4 +1,4 @@
-import type { ApiClient } from '../../../api/client.ts'
+import type { Api } from '../../../api/client.ts'
 import { toShoalError } from '../../../common/errors.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, missingFrom, required, type Values } from '../kind.ts'
@@ -57,7 +57,7 @@ export function peerChange(current: string[] | undefined, wanted: string[] | und
 }
 
 /** Returns the services, or none for a project's token, which may not list them. */
-export function listServices(api: Pick<ApiClient, 'call'>) {
+export function listServices(api: Pick<Api, 'call'>) {
   return api.call('service.list').catch(thrown => {
     if (toShoalError(thrown).code === 'denied') return []
     throw thrown
@@ -65,7 +65,7 @@ export function listServices(api: Pick<ApiClient, 'call'>) {
 }
 
 /** Calls `show` for each volume that has an export of `kind`. */
-async function showAll<T>(api: ApiClient, kind: string, show: (name: string) => Promise<T>) {
+async function showAll<T>(api: Api, kind: string, show: (name: string) => Promise<T>) {
   const exports = (await api.call('export.list')).filter(one => one.kind === kind)
   const shown: T[] = []
   for (const name of new Set(exports.map(one => one.volume))) shown.push(await show(name))
@@ -125,6 +125,17 @@ export const nbdExports = defineKind({
     )
   },
   references,
+  // One peer at a time exports a volume that is not shared, and after a failover that is another one.
+  standIn: (wanted, unlisted, context) => {
+    const { volume, peer, listen = 'none' } = wanted
+    const isSameKind = (one: typeof wanted) => (one.listen === 'none') === (listen === 'none')
+    const moved = unlisted.find(one => one.volume === volume && isSameKind(one))
+    if (!moved || volume.includes('@') || context.require('volume', volume).shared) return undefined
+    return {
+      entry: { ...wanted, peer: moved.peer, listen: moved.listen! },
+      note: `the export of ${volume} stays on ${moved.peer}, although the file names ${peer}`,
+    }
+  },
   adjust: adjustAccess,
   create: (wanted, { api }) => {
     const { volume, peer, listen = 'none' } = wanted

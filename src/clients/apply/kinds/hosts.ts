@@ -20,6 +20,7 @@ export const hosts = defineKind({
   section: 'host',
   fields,
   id: ['name'],
+  secrets: ['secret_file'],
   read: async api =>
     (await api.call('host.list')).map(({ name, chap, initiators, networks, certificates }) => ({
       name,
@@ -37,14 +38,15 @@ export const hosts = defineKind({
     const body = { name: wanted.name, ...settingsOf(wanted, context) }
     return { run: () => context.api.call('host.create', { body }) }
   },
-  change: ({ name }, changes, context, wanted) => {
+  change: ({ name, chap }, changes, context, wanted, isSecretNew) => {
     if (changes.initiators?.length === 0) {
       throw new ShoalError('refused', 'the last initiator of a host cannot be removed', {
         next: 'delete the host, and create it again',
       })
     }
     const declined = wanted.chap === 'none' && { chap: wanted.chap }
-    const body = settingsOf({ ...changes, ...declined }, context)
+    const renewed = isSecretNew && { chap: wanted.chap ?? chap }
+    const body = settingsOf({ ...changes, ...renewed, ...declined }, context)
     return { run: () => context.api.call('host.set', { params: { name }, body }) }
   },
   remove: ({ name }, { api }) => ({ run: () => api.call('host.delete', { params: { name } }) }),

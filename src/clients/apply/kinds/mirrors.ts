@@ -21,6 +21,7 @@ const remoteFields = {
 export const remotes = defineKind({
   section: 'remote',
   fields: remoteFields,
+  secrets: ['token_file', 'ca_file'],
   id: ['name'],
   read: async api =>
     (await api.call('remote.list')).map(({ name, urls }) => ({ name, urls: urls.toSorted() })),

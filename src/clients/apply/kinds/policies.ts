@@ -1,6 +1,6 @@
 // The section `[[policy]]` of a cluster file.
 
-import type { ApiClient } from '../../../api/client.ts'
+import type { Api } from '../../../api/client.ts'
 import { defaults } from '../../../common/defaults.ts'
 import { widthMax } from '../../../common/erasure-code.ts'
 import { copiesOfRule, parseClassRule } from '../../../common/media.ts'
@@ -142,7 +142,7 @@ function placementOf(name: string, changes: Policy): PolicyStep | undefined {
 }
 
 async function update(
-  api: ApiClient,
+  api: Api,
   name: string,
   changes: Policy,
   change: PolicyStep | undefined,

@@ -110,6 +110,7 @@ const userFields = {
 export const shareUsers = defineKind({
   section: 'share_user',
   fields: userFields,
+  secrets: ['password_file'],
   id: ['share', 'name'],
   isRemovedFirst: true,
   read: async api =>

@@ -1,6 +1,6 @@
 // The section `[[volume]]` of a cluster file.
 
-import type { ApiClient } from '../../../api/client.ts'
+import type { Api } from '../../../api/client.ts'
 import type { Reply } from '../../../api/contract.ts'
 import { checkCompressible } from '../../../common/compressible.ts'
 import { defaults } from '../../../common/defaults.ts'
@@ -15,6 +15,7 @@ import * as is from '../fields.ts'
 import { type Context, defineKind, type PlacementStep, required, type Values } from '../kind.ts'
 import { settingFields, settingRisks } from '../setting-fields.ts'
 import { isWeaker } from './policies.ts'
+import { awaitTask, checkSource, sourceFields } from './volume-sources.ts'
 
 const labelTable = is.table(is.text)
 
@@ -24,6 +25,7 @@ const fields = {
   policy: is.text,
   block_size: is.choice(512, 4096),
   encrypt: is.flag,
+  ...sourceFields,
   ...settingFields(volumeSettings),
   labels: { ...labelTable, parse: (raw: unknown) => checkLabels(labelTable.parse(raw, {})) },
 }
@@ -82,20 +84,14 @@ export const volumes = defineKind({
     const { api } = context
     checkCompressible(wanted)
     await refuseRenamed(context, wanted.name)
-    const { name, size, policy = null, block_size, encrypt, labels } = wanted
-    const body = {
-      name,
-      policy,
-      encrypt,
-      labels: labels && withAppliedLists({}, labels),
-      ...pickSettings(volumeSettings, wanted),
-      size: required(size, 'size'),
-      block_size: block_size ?? defaults.blockSize,
-    }
+    const note = await checkSource(wanted, context)
+    if (note === undefined) required(wanted.size, 'size')
+    const isForecast = wanted.thick && wanted.size !== undefined
     return {
-      risk: await recycledRisk(context, name),
-      placement: wanted.thick ? placementOf(name, wanted) : undefined,
-      run: () => api.call('volume.create', { body }),
+      note,
+      risk: await recycledRisk(context, wanted.name),
+      placement: isForecast ? placementOf(wanted.name, wanted) : undefined,
+      run: signal => create(api, wanted, signal),
     }
   },
   change: async (current, changes, context) => {
@@ -123,6 +119,7 @@ export const volumes = defineKind({
   },
   remove: (current, { api }) => ({
     risk: `delete volume ${current.name} with its snapshots`,
+    id: records.get(current)!.id,
     run: () =>
       api.call('volume.delete', { params: { name: current.name }, ifId: records.get(current)!.id }),
   }),
@@ -198,8 +195,30 @@ async function refuseRenamed(context: Context, name: string): Promise<void> {
   })
 }
 
+async function create(api: Api, wanted: Volume & { name: string }, signal?: AbortSignal) {
+  const { name, size, policy = null, block_size = defaults.blockSize, encrypt, from } = wanted
+  const settings = pickSettings(volumeSettings, wanted)
+  const labels = wanted.labels && withAppliedLists({}, wanted.labels)
+  const common = { policy, encrypt, labels, ...settings }
+  if (from !== undefined)
+    return api.call('volume.clone', {
+      params: { name: from },
+      body: { names: [name], size, ...common },
+    })
+  if (wanted.import === undefined)
+    return api.call('volume.create', { body: { name, size: size!, block_size, ...common } })
+  const { import: url, checksum, snapshot } = wanted
+  const image = { url, checksum, snapshot, format: wanted.format as never }
+  const body = { volume: name, policy, block_size, encrypt, ...image }
+  await awaitTask(api, (await api.call('import.download', { body })).task, signal)
+  const query = { usage: false, current: true }
+  const imported = await api.call('volume.show', { params: { name }, query })
+  const grown = size !== undefined && size > imported.size ? size : undefined
+  return update(api, imported, { ...settings, labels: wanted.labels, size: grown })
+}
+
 async function update(
-  api: ApiClient,
+  api: Api,
   volume: { name: string; id: number; labels: Labels },
   changes: Volume,
 ): Promise<void> {

@@ -1,0 +1,70 @@
+// The keys with which a `[[volume]]` of a cluster file starts as a clone or as an imported image. They matter
+// only for its creation, because a volume cannot get another origin.
+import type { Api } from '../../../api/client.ts'
+import { sleep } from '../../../common/clock.ts'
+import { ShoalError } from '../../../common/errors.ts'
+import * as is from '../fields.ts'
+import type { Context, Values } from '../kind.ts'
+
+const pollMs = 500
+
+/** The keys. Those after `import` mean what the flags of `shoal volume import` do. */
+export const sourceFields = {
+  from: is.writeOnly(is.text),
+  import: is.writeOnly(is.text),
+  checksum: is.writeOnly(is.text),
+  format: is.writeOnly(is.text),
+  snapshot: is.writeOnly(is.name('snapshot')),
+}
+
+type Source = Values<typeof sourceFields> & { name: string; block_size?: number }
+
+/** The snapshots that the entries before the present one will create, for each plan. */
+const plannedSnapshots = new WeakMap<Context, Set<string>>()
+
+/**
+ * Checks the origin of a new volume, and describes it.
+ * @throws ShoalError `usage`; `not_found` if no snapshot of that name exists when the clone is made.
+ */
+export async function checkSource(wanted: Source, context: Context): Promise<string | undefined> {
+  const { name, from, import: url, checksum, format, snapshot } = wanted
+  const planned = plannedSnapshots.get(context) ?? new Set()
+  plannedSnapshots.set(context, planned)
+  if (url === undefined && (checksum ?? format ?? snapshot) !== undefined)
+    throw is.expected('"import" with "checksum", "format" and "snapshot"')
+  if (url !== undefined) {
+    if (from !== undefined) throw is.expected('only one of "from" and "import"')
+    if (!/^https?:\/\//.test(url) || !URL.canParse(url)) throw is.expected('a URL in "import"')
+    planned.add(`${name}@${snapshot}`)
+    const { origin, pathname } = new URL(url)
+    return `${name} is imported from ${origin}${pathname}`
+  }
+  if (from === undefined) return undefined
+  if (!from.includes('@')) throw is.expected('VOLUME@SNAPSHOT in "from"')
+  if (wanted.block_size !== undefined) throw is.expected('no "block_size" for a clone')
+  const input = { params: { name: from }, query: { usage: false } }
+  if (!planned.has(from)) {
+    await context.api.call('snapshot.show', input).catch(thrown => {
+      if (thrown.code !== 'not_found') throw thrown
+      throw new ShoalError('not_found', `snapshot ${from} does not exist`, {
+        next: 'take it; or import its volume in an earlier entry, with the key "snapshot"',
+      })
+    })
+  }
+  return `${name} is a clone of ${from}`
+}
+
+/** Waits until a task has succeeded. @throws ShoalError with its error, or `conflict` if it was cancelled. */
+export async function awaitTask(api: Api, id: string, signal?: AbortSignal): Promise<void> {
+  for (;;) {
+    signal?.throwIfAborted()
+    const { state, error, message, ended_at } = await api.call('task.show', { params: { id } })
+    if (state === 'done') return
+    if (ended_at !== undefined)
+      throw new ShoalError(error?.code ?? 'conflict', message!, {
+        why: error?.why,
+        next: error?.hint,
+      })
+    await sleep(pollMs, signal)
+  }
+}
