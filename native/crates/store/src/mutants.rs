@@ -71,6 +71,8 @@ pub enum Mutant {
     /// A read that bypasses the store's thread ignores the ops on its blocks that are not durable
     /// yet.
     PlannedReadOvertakes,
+    /// A discard that finds only absent blocks does not record its version.
+    ClearForgetsVersion,
     /// The pack job frees the old cells before the new entry is durable.
     PackFreesBeforeDurable,
     /// The pack job logs an entry before its pieces are synced.

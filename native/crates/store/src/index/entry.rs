@@ -438,6 +438,11 @@ impl<'a> Encoded<'a> {
         self.mask_of(|encoding| encoding != ENC_PASS)
     }
 
+    /// Returns the mask of the blocks that are not absent.
+    pub fn present_mask(self) -> u32 {
+        self.mask_of(|_| true)
+    }
+
     fn mask_of(self, has_encoding: impl Fn(u8) -> bool) -> u32 {
         let pieces = pieces_of(&self.0[HEAD_BYTES..self.pieces_end()]);
         pieces.filter(|(_, piece)| has_encoding(piece[9])).fold(0, |all, (mask, _)| all | mask)

@@ -11,9 +11,11 @@ pub mod splits;
 pub mod tables;
 
 use std::collections::{BTreeMap, HashSet};
+use std::ops::Range;
 
 use shoal_types::{LayerId, mutant};
 
+use crate::index::entry::bits;
 use crate::index::{ChunkKey, Index, IndexedBlock, Key, KeyRange, NotCached, Place, Stamp, Usage};
 use crate::ondisk::layout::Layout;
 use crate::params::Budget;
@@ -21,7 +23,7 @@ use crate::records::meta_record::EntryChange;
 use crate::space::{Reservations, Space, runs_of};
 use crate::state::census::Census;
 use crate::state::crc_table::CrcTable;
-use crate::state::dirty::{Content, Dirty, DirtyBlock};
+use crate::state::dirty::{Content, Dirty, DirtyBlock, DirtyChunk};
 use crate::state::pack_backlog::PackBacklog;
 use crate::state::tables::Tables;
 
@@ -171,6 +173,36 @@ impl State {
             Newest::Nothing => true,
             Newest::NotCached => unreachable!("the op has loaded its pages"),
         }
+    }
+
+    /// Returns the runs of `blocks` that are not absent from the layer of `origin`, with one lookup for
+    /// each chunk. Their pages must be loaded.
+    pub fn present_ranges(&self, origin: BlockAt, blocks: Range<u64>) -> Vec<Range<u64>> {
+        let mut ranges: Vec<Range<u64>> = Vec::new();
+        for chunk in blocks.start / CHUNK..blocks.end.div_ceil(CHUNK) {
+            let first = chunk * CHUNK;
+            let present = bits(self.present_mask(origin.with(first).key()));
+            for block in present.map(|bit| first + bit as u64).filter(|at| blocks.contains(at)) {
+                match ranges.last_mut() {
+                    Some(last) if last.end == block => last.end += 1,
+                    _ => ranges.push(block..block + 1),
+                }
+            }
+        }
+        ranges
+    }
+
+    fn present_mask(&self, key: Key) -> u32 {
+        let Ok(entry) = self.index.get(key) else { unreachable!("the op has loaded its pages") };
+        let mut mask = entry.map_or(0, |entry| entry.present_mask());
+        for (bit, block) in self.dirty.chunk(key).into_iter().flat_map(DirtyChunk::iter) {
+            if block.content == Content::Absent {
+                mask &= !(1 << bit);
+            } else {
+                mask |= 1 << bit;
+            }
+        }
+        mask
     }
 
     /// Returns whether the index has a cell for the block, which a fold can overwrite in place.

@@ -3,6 +3,7 @@
 mod absent_blocks;
 mod batch_size;
 mod devices;
+mod discards;
 mod fold_pacing;
 mod golden;
 mod harness;

@@ -32,7 +32,7 @@ const ZERO_COPIES_SHARE: u64 = 28;
 /// admitted.
 const WATERMARKS_SHARE: u64 = 30;
 
-/// Maximum number of blocks that the ops of one batch may cover. Forming the batch looks up each
+/// Maximum number of blocks that the ops of one batch may cover. Forming the batch updates each
 /// block and blocks the thread for about 2 ms. The batch size in bytes is no bound, because one
 /// record can zero a whole run.
 pub(crate) const BATCH_BLOCKS_MAX: u64 = 2048;

@@ -7,7 +7,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use shoal_types::split::PgSplit;
-use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, Raise, StoreError, Version, VolumeId};
+use shoal_types::{
+    HeadEpoch, LayerId, PgEpoch, PgId, Raise, StoreError, Version, VolumeId, mutant,
+};
 
 use crate::index::{Key, Place, Stamp};
 use crate::ondisk::codec::Codec;
@@ -133,25 +135,18 @@ impl Applier<'_> {
         }
     }
 
-    /// Writes tombstones over existing blocks. Absent blocks get an `Absent` record, which leaves
-    /// no index entry but still makes the volume's newest version durable.
+    /// Writes tombstones over existing blocks. Absent blocks need no record and leave nothing to fold,
+    /// but the volume's newest version is still made durable.
     fn apply_clear(&mut self, target: Target, run: &PendingRun, forced: bool) {
-        let mut block = run.block;
-        let end = run.block + run.blocks();
-        let place = |block| target.origin.with(block);
-        while block < end {
-            let is_absent = self.state.is_absent(place(block));
-            let differs = |at: &u64| self.state.is_absent(place(*at)) != is_absent;
-            let until = (block + 1..end).find(differs).unwrap_or(end);
-            let blocks = (until - block) as u32;
-            let body = if is_absent {
-                PendingBody::Absent { blocks }
-            } else {
-                PendingBody::Zero { blocks }
-            };
-            let part = PendingRun { block, stamp: run.stamp, is_lost: false, body };
+        for present in self.state.present_ranges(target.origin, run.range()) {
+            let body = PendingBody::Zero { blocks: (present.end - present.start) as u32 };
+            let part = PendingRun { block: present.start, stamp: run.stamp, is_lost: false, body };
             self.apply_run(target, part, forced);
-            block = until;
+        }
+        let row = self.state.tables.watermark_row(target.volume, target.origin.pg);
+        mutant!(ClearForgetsVersion => return);
+        if forced || run.stamp.version > row.watermark {
+            self.raise_newest(target.volume, target.origin.pg, run.stamp.version);
         }
     }
 
@@ -289,9 +284,13 @@ impl Applier<'_> {
         }
         for &(volume, pg, newest) in &raise.newest {
             let pg = self.pg_number(pg);
-            if self.state.tables.raise_newest(volume, pg, newest) {
-                self.draft.push(&DataRecord::Newest { volume, pg, newest });
-            }
+            self.raise_newest(volume, pg, newest);
+        }
+    }
+
+    fn raise_newest(&mut self, volume: VolumeId, pg: u32, newest: Version) {
+        if self.state.tables.raise_newest(volume, pg, newest) {
+            self.draft.push(&DataRecord::Newest { volume, pg, newest });
         }
     }
 
