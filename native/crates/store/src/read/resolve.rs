@@ -56,7 +56,7 @@ impl Reader {
 
 impl State {
     /// Returns the keys of a run in all layers of a volume, unless the store has none of them.
-    pub(crate) fn chain_keys(
+    fn chain_keys(
         &self,
         (volume, pg): (VolumeId, PgId),
         block: u64,
@@ -65,6 +65,28 @@ impl State {
         let (pg, tree) = self.tables.pg_number(pg).zip(self.tables.tree_of(volume))?;
         let space = self.tables.space_of(pg);
         Some(BlockAt { pg, space, tree, layer: 0, block }.keys_of_all_layers(blocks))
+    }
+
+    /// Returns the layer and the presence that all blocks of a run share. Returns `None` if they differ,
+    /// or if an index page is lost or not in memory.
+    pub(crate) fn resolve_uniform(
+        &self,
+        volume_in_pg: (VolumeId, PgId),
+        layers: &LayerSet,
+        block: u64,
+        blocks: u32,
+    ) -> Option<(LayerId, Presence)> {
+        let Some(keys) = self.chain_keys(volume_in_pg, block, blocks.into()) else {
+            return Some(ABSENT);
+        };
+        if !self.index.is_cached(keys) || self.tables.is_lost(keys) {
+            return None;
+        }
+        if blocks == 1 {
+            return Some(self.resolve_block(keys, layers, block));
+        }
+        let found = self.resolve(keys, layers, block..block + u64::from(blocks));
+        found.iter().all(|one| *one == found[0]).then_some(found[0])
     }
 
     /// Returns the layer and the presence of each block. The layer of an absent block is 0. The pages

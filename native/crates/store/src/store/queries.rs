@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_types::{HeadEpoch, LayerId, LayerSet, PgEpoch, PgId, Presence, Version, VolumeId};
+use shoal_types::{
+    BlockState, HeadEpoch, LayerId, LayerSet, PgEpoch, PgId, Presence, Version, VolumeId,
+};
 
 use super::Store;
 use crate::index::{Key, KeyRange};
@@ -221,27 +223,26 @@ impl Store {
         if self.is_fenced() { None } else { self.cx.plan_read(run, &self.queue) }
     }
 
-    /// Returns the layer to which `StoreOp::Resolve` would resolve all of these blocks, if there is
-    /// one, it holds data for each, and the index pages are cached.
-    pub fn data_layer(
+    /// Plans the equivalent of `StoreOp::Resolve` and of the read that follows it. Also returns the layer
+    /// that holds the blocks, which is 0 if none does.
+    ///
+    /// Returns `None` if the blocks do not all resolve alike, and in the cases of [`Self::plan_read`].
+    pub fn plan_chain_read(
         &self,
         (volume, pg): (VolumeId, PgId),
         layers: &LayerSet,
         block: u64,
         blocks: u32,
-    ) -> Option<LayerId> {
+    ) -> Option<(LayerId, ReadPlan)> {
         check_range(block, blocks.into()).ok()?;
-        let keys = self.cx.state.chain_keys((volume, pg), block, blocks.into())?;
-        if !self.cx.state.index.is_cached(keys) || self.cx.state.tables.is_lost(keys) {
-            return None;
-        }
-        if blocks == 1 {
-            let (layer, presence) = self.cx.state.resolve_block(keys, layers, block);
-            return (presence == Presence::Data).then_some(layer);
-        }
-        let found = self.cx.state.resolve(keys, layers, block..block + u64::from(blocks));
-        let (layer, _) = found[0];
-        found.iter().all(|one| *one == (layer, Presence::Data)).then_some(layer)
+        let (layer, presence) =
+            self.cx.state.resolve_uniform((volume, pg), layers, block, blocks)?;
+        let plan = if presence == Presence::Absent && !self.is_fenced() {
+            ReadPlan::InMemory(vec![BlockState::Absent; blocks as usize])
+        } else {
+            self.plan_read(pg, layer, block, blocks)?
+        };
+        Some((layer, plan))
     }
 
     /// Returns the durable end of the data log, in cells. It increases with every start and every

@@ -1,7 +1,7 @@
 //! Checks reads that the caller executes itself, while writes, folds and checkpoints continue.
 
 use shoal_types::rng::SeededRng;
-use shoal_types::{BlockState, LayerId};
+use shoal_types::{BlockState, LayerId, LayerSet, VolumeId};
 
 use crate::ReadPlan;
 use crate::mutants::{Mutant, enable};
@@ -16,6 +16,8 @@ struct Outcomes {
     from_disk: u32,
     /// Those of them that also read their checksums.
     with_page: u32,
+    /// Reads through several layers that none of them holds, as those of a new clone.
+    absent_in_chain: u32,
     /// Reads whose cells had changed, and which the caller would repeat.
     stale: u32,
     wrong: u32,
@@ -30,6 +32,31 @@ fn plan(rig: &mut Rig, durable: &Model, layer: LayerId, rng: &mut SeededRng) -> 
     let plan = rig.store.plan_read(pg_of(block), layer, block, blocks as u32)?;
     let value = |block| durable.blocks.get(&(layer, block)).map(|(_, held)| held.value);
     let visible = |block| value(block).filter(|value| *value != Value::Pass);
+    Some((plan, (block..block + blocks).map(visible).collect()))
+}
+
+/// Plans a read through the layers of a volume, except for one at times. The store must be idle,
+/// because a lookup of layers does not wait for the ops in its queue.
+fn plan_chain(
+    rig: &Rig,
+    durable: &Model,
+    volume: VolumeId,
+    rng: &mut SeededRng,
+) -> Option<Planned> {
+    let own = durable.layers.iter().filter(|(_, of)| **of == volume);
+    let layers = LayerSet::select(own.map(|(layer, _)| (*layer, !rng.one_in(4))));
+    let block = rng.below(BLOCKS);
+    let blocks = (1 + rng.below(3)).min(64 - block % 64);
+    let (layer, plan) =
+        rig.store.plan_chain_read((volume, pg_of(block)), &layers, block, blocks as u32)?;
+    let visible = |block| {
+        let own = durable.layers.iter().rev().filter(|(_, of)| **of == volume);
+        let selected = own.map(|(layer, _)| *layer).filter(|layer| layers.contains(*layer));
+        let mut held = selected.filter_map(|at| Some((at, durable.blocks.get(&(at, block))?.1)));
+        let highest = held.find(|(_, held)| held.value != Value::Pass);
+        assert_eq!(layer, highest.map_or(LayerId(0), |(layer, _)| layer), "block {block}");
+        highest.map(|(_, held)| held.value)
+    };
     Some((plan, (block..block + blocks).map(visible).collect()))
 }
 
@@ -77,6 +104,12 @@ fn run(seed: u64, outcomes: &mut Outcomes) {
         while rig.outstanding() > rng.below(4) as usize && rig.step(&mut rng) {}
         if rng.one_in(10) {
             rig.settle(&mut rng);
+            let durable = rig.model_at(rig.prefix().0);
+            for &(_, volume) in workload.layers.iter().cycle().take(40) {
+                let Some(read) = plan_chain(&rig, &durable, volume, &mut rng) else { continue };
+                outcomes.absent_in_chain += u32::from(read.1[0].is_none());
+                planned.push(read);
+            }
         }
         for read in planned.extract_if(.., |_| rng.one_in(20)) {
             execute(&mut rig, read, outcomes);
@@ -94,6 +127,7 @@ fn a_planned_read_returns_the_acknowledged_data_or_fails_its_checksum() {
             .from_memory
             .min(outcomes.from_disk - outcomes.with_page)
             .min(outcomes.with_page)
+            .min(outcomes.absent_in_chain)
             .min(outcomes.stale)
             > 0,
         "{outcomes:?}"

@@ -169,14 +169,14 @@ fn plan(read: ApprovedRead<'_>, store: &Store, file: &Arc<DiskFile>) -> Option<D
     if blocks > BLOCKS_MAX {
         return None;
     }
-    let (layer, chain_layer) = match layers {
-        ReadLayers::One(layer) => (layer, None),
+    let (plan, chain_layer) = match layers {
+        ReadLayers::One(layer) => (store.plan_read(pg, layer, block, blocks)?, None),
         ReadLayers::Chain(layers) => {
-            let layer = store.data_layer((volume, pg), layers, block, blocks)?;
-            (layer, Some(layer))
+            let (layer, plan) = store.plan_chain_read((volume, pg), layers, block, blocks)?;
+            (plan, Some(layer))
         }
     };
-    Some(match store.plan_read(pg, layer, block, blocks)? {
+    Some(match plan {
         ReadPlan::InMemory(blocks) => DirectRead::Done(read_reply(blocks, chain_layer)),
         ReadPlan::OnDisk(cells) => {
             DirectRead::Disk(DiskRead { file: file.clone(), cells, chain_layer })
