@@ -20,8 +20,9 @@ use crate::state::CHUNK;
 use crate::state::crc_table::UNKNOWN;
 use crate::state::tables::{PG_BYTES, Tables};
 
-/// Writes of at least this many blocks (64 KiB) go directly to cells instead of through the log.
-pub const DIRECT_BLOCKS_MIN: u64 = 16;
+/// Writes of at least this many blocks go directly to cells instead of through the log. It is the
+/// number of whole blocks in a write of 64 KiB that is not aligned.
+pub const DIRECT_BLOCKS_MIN: u64 = 15;
 /// The size in blocks (32 KiB) from which an erasure-coded shard goes directly to cells instead of
 /// through the log. It is lower because a shard is only a part of a client's write.
 const DIRECT_SHARD_BLOCKS_MIN: u64 = 8;
