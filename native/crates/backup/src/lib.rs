@@ -6,6 +6,7 @@
 
 mod age;
 mod buffer;
+mod bypass;
 mod changed_data;
 mod changes;
 mod channel;
