@@ -31,6 +31,16 @@ pub enum Mutant {
     ClearOverBase,
     /// A clone's extent list omits its ancestors.
     ExtentsOfTopOnly,
+    /// An extent counts as unwritten after a discard, although a later request has written to it.
+    DiscardHidesLaterWrite,
+    /// An extent counts as unwritten after a discard that has failed.
+    FailedDiscardEmptiesExtent,
+    /// A clone's discarded extent counts as unwritten, so a flatten omits what its snapshots need there.
+    FlattenSkipsDiscardedExtent,
+    /// A partial write succeeds, although the write with which it was combined has failed.
+    CombinedWriteIgnoresError,
+    /// A shard counts as unchanged, although a combined partial write has changed it.
+    CombinedShardNotSent,
     /// A write leaves the entries of its blocks in the read cache.
     CacheNotInvalidated,
     /// A write invalidates its blocks when it arrives, so a read that is in flight caches the old data.
@@ -708,9 +718,11 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 273] = [
+    pub const ALL: [Self; 278] = [
         Self::AbsentRolledAsZero, Self::ChildWithoutWatermark, Self::OldMappingAccepted, Self::SplitWithoutDrain,
         Self::RecoveryZeroesVolume, Self::SplitNotAdopted, Self::ClearOverBase, Self::ExtentsOfTopOnly,
+        Self::DiscardHidesLaterWrite, Self::FailedDiscardEmptiesExtent, Self::FlattenSkipsDiscardedExtent,
+        Self::CombinedWriteIgnoresError, Self::CombinedShardNotSent,
         Self::CacheNotInvalidated, Self::CacheInvalidatedBeforeLock, Self::CacheHitWithoutLease,
         Self::CacheOutlivesHead, Self::CacheOutlivesMerge, Self::CacheOutlivesFlatten, Self::CacheSlotReusedEarly,
         Self::CacheChecksumIgnored, Self::BadFallsThrough, Self::SealBeforeDrain, Self::SealAcrossHeads,

@@ -114,6 +114,7 @@ pub fn head_config(
         min_in_sync: u32::from(policy.min_in_sync),
         local_disks,
         batches_installs: true,
+        takes_shortcuts: true,
         timing,
     })
 }

@@ -115,6 +115,9 @@ pub struct Features {
     pub(crate) restores: bool,
     /// Heads are divided into lanes and joined again at random.
     pub(crate) lanes: bool,
+    /// Heads combine partial writes and skip the extents that they have discarded, as those of a peer
+    /// do. Clients send more of both kinds of requests.
+    pub(crate) shortcuts: bool,
     /// Members do not verify their replicas after a start (rule 34). This only serves to detect
     /// mutants, because the resync of that rule repairs much of what they leave behind.
     pub(crate) no_verification: bool,
@@ -154,7 +157,7 @@ impl Features {
         WORKLOADS[self.workload].1
     }
 
-    fn additions(&mut self) -> [(&'static str, &mut bool); 23] {
+    fn additions(&mut self) -> [(&'static str, &mut bool); 24] {
         [
             ("calm", &mut self.calm),
             ("liveness", &mut self.liveness),
@@ -179,6 +182,7 @@ impl Features {
             ("double-faults", &mut self.double_faults),
             ("restores", &mut self.restores),
             ("lanes", &mut self.lanes),
+            ("shortcuts", &mut self.shortcuts),
         ]
     }
 

@@ -277,6 +277,9 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::ResumedPeerContinues, "plain,restores", 1),
     (Mutant::RestartedVoterContinues, "plain,tie-breaker,restores", 2),
     (Mutant::LoneVoterNotConfirmed, "plain,tie-breaker,restores", 1),
+    // These need the shortcuts of heads.
+    (Mutant::DiscardHidesLaterWrite, "plain,shortcuts", 0),
+    (Mutant::CombinedShardNotSent, "erasure,shortcuts", 0),
 ];
 
 /// Simulates one seed with this mutant, or with none.
@@ -305,6 +308,9 @@ const DETECTED_BY_WALK: &[Mutant] = &[
 /// Mutants that tests of the engine, the path table, the metadata service or `local` detect.
 const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::H6AcksAcrossEpochs,
+    Mutant::FailedDiscardEmptiesExtent,
+    Mutant::FlattenSkipsDiscardedExtent,
+    Mutant::CombinedWriteIgnoresError,
     Mutant::LongLeasesForgotten,
     Mutant::DeadVoterRemovedLast,
     Mutant::CurrentReplicaIgnored,

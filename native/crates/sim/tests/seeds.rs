@@ -235,6 +235,12 @@ fn seeds_with_divided_heads_pass() {
 }
 
 #[test]
+fn seeds_with_combined_writes_and_discarded_extents_pass() {
+    let first = first_seed_of_version();
+    run_seeds("mixed,shortcuts", (1..3).chain(first..first + sized(0, 110, 440)));
+}
+
+#[test]
 fn seeds_with_snapshots_pass() {
     assert!(run_seeds("snapshots", sample(1..4, 200)).to_string().contains("snapshot read"));
 }

@@ -124,6 +124,17 @@ impl<Id: Copy + Eq + Hash, const GROUP: u64> RangeLocks<Id, GROUP> {
                 .any(has_waiter)
     }
 
+    /// Returns the next lock that waits for this one, if it has the same range and waits for no other.
+    pub(crate) fn next_in_line(&self, id: Id, range: Range<u64>) -> Option<Id> {
+        let mut buckets = Self::buckets_of(&range);
+        let mut locks = self.buckets.get(&buckets.next()?)?.iter();
+        let own = locks.find(|lock| lock.id == id)?;
+        let next = locks.find(|later| later.conflicts_with(own))?;
+        // A conflict is counted once in each bucket.
+        let waits_for_no_other = self.blocked[&next.id] == 1 + buckets.count();
+        (next.range == range && waits_for_no_other).then_some(next.id)
+    }
+
     pub(crate) fn clear(&mut self) {
         self.buckets.clear();
         self.blocked.clear();
@@ -185,6 +196,17 @@ mod tests {
         assert_eq!(release(&mut locks, 2, 0..2), [3]);
         assert!(!locks.contains(2, 0..2) && locks.contains(3, 1..2));
         assert!(release(&mut locks, 1, 0..1).is_empty());
+    }
+
+    #[test]
+    fn a_lock_is_next_in_line_only_if_no_other_precedes_it_in_any_group() {
+        let mut locks = Locks::default();
+        assert!(locks.acquire(1, 31..33, true));
+        assert!(!locks.acquire(2, 32..33, false));
+        assert!(!locks.acquire(3, 31..33, true));
+        assert_eq!(locks.next_in_line(1, 31..33), None);
+        assert!(release(&mut locks, 2, 32..33).is_empty());
+        assert_eq!(locks.next_in_line(1, 31..33), Some(3));
     }
 
     #[test]

@@ -54,6 +54,9 @@ pub struct HeadConfig {
     pub local_disks: Vec<DiskId>,
     /// Whether every member understands `Request::InstallPgs`, as it does from cluster level 2 on.
     pub batches_installs: bool,
+    /// Whether the head combines partial writes (rule 9) and skips the extents that it has discarded
+    /// (rule 33). A peer always does. The simulator also runs without, as its recorded seeds need.
+    pub takes_shortcuts: bool,
     /// Timeouts and retry intervals.
     pub timing: HeadTiming,
 }

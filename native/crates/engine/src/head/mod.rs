@@ -424,7 +424,7 @@ impl Head {
         let cx = &mut self.cx;
         let scheme = cx.pgs[sub.pg].scheme;
         match sub.work {
-            Work::Merge(..) => self.writer.merge(sub, cx),
+            Work::Merge(..) => self.writer.merge(key, &mut self.subs, cx),
             Work::Undo(_) => self.writer.write_back(sub, cx),
             Work::Sweep { .. } => self.sweeper.on_unit_fetched(key, &mut self.subs, cx),
             Work::RollForward(_) | Work::Complete(_) => {
@@ -463,6 +463,11 @@ impl Head {
                 subs.unlock(&sub, cx);
                 self.writer.on_finished(&sub, cx);
                 self.admission.finish_part(&mut sub, result, subs, cx);
+                mutant!(CombinedWriteIgnoresError => let result = Ok(()));
+                for owner in std::mem::take(&mut sub.combined) {
+                    sub.owner = owner;
+                    self.admission.finish_part(&mut sub, result, subs, cx);
+                }
             }
             Owner::RollForward => {
                 self.takeover.on_resolved(sub.pg);

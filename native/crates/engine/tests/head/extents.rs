@@ -2,6 +2,7 @@
 //! of 32 blocks.
 
 use shoal_engine::head::*;
+use shoal_engine::mutants::{Mutant, enable};
 use shoal_types::chain::ChainQuery;
 use shoal_types::*;
 
@@ -42,6 +43,76 @@ fn discarding_unwritten_extents_sends_no_writes() {
     assert_eq!(zeros_sent(&harness), [32], "the written extent is discarded after the write");
     harness.answer_all(written);
     assert_eq!(harness.done[4], done(5));
+}
+
+/// Returns a head that has sent the discard of its only allocated extent, the second.
+fn discarding(chain: Chain) -> Harness {
+    let mut harness = Harness::of(HeadConfig { chain, ..config() }, ReadMode::Lease).activated();
+    harness.request(1, ALL);
+    harness.answer_all(|_| Some(Reply::Extents { extents: vec![1], after: None }));
+    assert_eq!(zeros_sent(&harness), [32]);
+    harness
+}
+
+/// Completes the writes in flight, discards everything, and returns the zeros that this sends.
+fn discard_again(mut harness: Harness) -> Vec<u64> {
+    (0..2).for_each(|_| harness.answer_all(written));
+    assert!(harness.sent.is_empty(), "{:?}", harness.sent);
+    harness.request(9, ALL);
+    zeros_sent(&harness)
+}
+
+fn two_layers() -> Chain {
+    let top = LayerId(11);
+    let readable = LayerSet::select([(LAYER, true), (top, true)]);
+    Chain { readable, live: vec![LAYER, top], ..Chain::flat(LAYER) }
+}
+
+#[test]
+fn a_discarded_extent_is_not_discarded_again() {
+    assert!(discard_again(discarding(Chain::flat(LAYER))).is_empty());
+    assert!(discard_again(discarding(two_layers())).is_empty());
+}
+
+#[test]
+fn an_extent_that_was_discarded_in_part_stays_allocated() {
+    for offset in [0, 512, 4096] {
+        let mut harness = Harness::active(ReadMode::Lease);
+        harness.request(1, ClientOp::Zero { offset, len: EXTENT + 4096 });
+        harness.answer_all(|r| extents(r, &[0, 1]));
+        let absent = Reply::Blocks { blocks: vec![BlockState::Absent] };
+        harness.answer_all(|r| matches!(r, Request::Read { .. }).then(|| absent.clone()));
+        assert_eq!(discard_again(harness)[0], if offset == 0 { 32 } else { 0 });
+    }
+}
+
+#[test]
+fn a_write_behind_a_discard_keeps_its_extent_allocated() {
+    let is_allocated = || {
+        let mut harness = discarding(Chain::flat(LAYER));
+        harness.write(2, 40, 7);
+        discard_again(harness) == [32]
+    };
+    assert!(is_allocated());
+    enable(Some(Mutant::DiscardHidesLaterWrite));
+    assert!(!is_allocated());
+    enable(None);
+}
+
+#[test]
+fn a_failed_discard_keeps_its_extent_allocated() {
+    let is_allocated = || {
+        let mut harness = discarding(two_layers());
+        harness.answer_all(|_| Some(Reply::Refused(Refusal::NoSpace)));
+        harness.answer_all(|_| Some(Reply::Blocks { blocks: vec![BlockState::Absent; 32] }));
+        harness.answer_all(written);
+        assert_eq!(harness.done, [(1, Err(ClientError::NoSpace))]);
+        discard_again(harness) == [32]
+    };
+    assert!(is_allocated());
+    enable(Some(Mutant::FailedDiscardEmptiesExtent));
+    assert!(!is_allocated());
+    enable(None);
 }
 
 #[test]

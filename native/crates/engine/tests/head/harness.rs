@@ -49,6 +49,7 @@ pub fn config() -> HeadConfig {
         min_in_sync: 2,
         local_disks: vec![B],
         batches_installs: false,
+        takes_shortcuts: true,
         timing: HeadTiming::default(),
     }
 }

@@ -2,6 +2,7 @@
 
 mod batches;
 mod cache;
+mod combine;
 mod cut;
 mod extents;
 pub mod harness;

@@ -166,6 +166,26 @@ fn flattening(lost: LostPgs) -> Chain {
     Chain { ancestors: vec![parent], sweep: Some(FLATTEN), ..Chain::flat(LAYER) }
 }
 
+#[cfg(feature = "mutants")]
+#[test]
+fn a_flatten_copies_what_only_a_snapshot_of_the_clone_still_shows() {
+    use shoal_engine::mutants::{Mutant, enable};
+    let copies = || {
+        let clone = Chain { ancestors: flattening(lost(0)).ancestors, ..three_layers(None) };
+        let mut volume = Volume::new(clone.clone(), PARENT, &[3]);
+        volume.head.request(1, ClientOp::Zero { offset: 0, len: SIZE_BYTES });
+        volume.run(1);
+        volume.order(Chain { sweep: Some(FLATTEN), ..clone });
+        volume.run(1);
+        assert!(volume.has_finished(FLATTEN));
+        volume.writes.iter().any(|write| (write.layer, write.block) == (LAYER, 3))
+    };
+    assert!(copies());
+    enable(Some(Mutant::FlattenSkipsDiscardedExtent));
+    assert!(!copies());
+    enable(None);
+}
+
 /// Returns the losses of a volume whose only PG has restarted so many times.
 fn lost(restarts: usize) -> LostPgs {
     std::iter::repeat_n((0, SIZE_BYTES), restarts).collect()

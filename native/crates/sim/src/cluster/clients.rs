@@ -152,6 +152,9 @@ impl Clients {
         let count = if many { cx.rng.range(1, max + 1) } else { 1 };
         self.values += 1;
         let value = self.values + 1;
+        if cx.plan.takes_shortcuts && cx.rng.percent(30) {
+            return choose_shortcut(first, blocks, value, cx);
+        }
         let from = first * SECTORS;
         let sectors = count * SECTORS;
         match cx.rng.below(100) {
@@ -426,6 +429,20 @@ impl Clients {
             self.abort_requests_of(target, checks, cx);
         }
     }
+}
+
+/// Chooses a request for which a head has a shortcut. That is a discard or a block status of the extent
+/// of `block`, if the clients use all of it, or else a write of a few sectors, for which they contend.
+fn choose_shortcut(block: u64, used: u64, value: u64, cx: &mut Context) -> (OpKind, u64, u64) {
+    let size = u64::from(cx.plan.blocks_per_extent);
+    let first = block / size * size;
+    if cx.plan.stride == 1 && first + size <= used && cx.rng.percent(30) {
+        let kind = if cx.rng.percent(60) { OpKind::Write(0) } else { OpKind::Allocation };
+        return (kind, first * SECTORS, size * SECTORS);
+    }
+    let block = cx.rng.below(used.min(2)) * cx.plan.stride;
+    let skip = cx.rng.below(SECTORS);
+    (OpKind::Write(value), block * SECTORS + skip, cx.rng.range(1, 4).min(SECTORS - skip))
 }
 
 /// Returns whether the simulator has observed what justifies this error.

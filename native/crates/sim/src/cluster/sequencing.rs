@@ -318,7 +318,9 @@ impl SimCluster {
         };
         let local_disks = cx.plan.disks_of(peer);
         let batches_installs = cx.plan.batches_installs;
-        let config = HeadConfig { local_disks, batches_installs, timing, ..*config };
+        let takes_shortcuts = cx.plan.takes_shortcuts;
+        let config =
+            HeadConfig { local_disks, batches_installs, takes_shortcuts, timing, ..*config };
         let used = cx.used_blocks(config.size_bytes);
         let valid_until_us = self.meta.lease_until_ms(peer) * 1000;
         let launch =

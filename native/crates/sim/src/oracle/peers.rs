@@ -189,6 +189,7 @@ impl OraclePeers {
             min_in_sync: plan.min_in_sync,
             local_disks: plan.disks_of(peer),
             batches_installs: plan.batches_installs,
+            takes_shortcuts: plan.takes_shortcuts,
             timing: HeadTiming {
                 report_after_us: 400_000,
                 read_retry_us: 150_000,

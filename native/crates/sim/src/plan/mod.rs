@@ -97,6 +97,8 @@ pub struct Plan {
     pub upgrades_stores: bool,
     /// The addition `batches`.
     pub batches_installs: bool,
+    /// The addition `shortcuts`.
+    pub takes_shortcuts: bool,
     /// The present peer of each disk that the operator has moved.
     pub moved_disks: BTreeMap<DiskId, u64>,
     /// Relative weight of the fault that restores a whole peer from a snapshot.
@@ -196,6 +198,7 @@ impl Plan {
         plan.has_virtual_peers = features.virtual_peers && plan.shared.is_some();
         plan.upgrades_stores = features.store_upgrade;
         plan.batches_installs = features.batches;
+        plan.takes_shortcuts = features.shortcuts;
         plan.aims_losses = features.aimed_losses && plan.scenario.weights.lost_voters > 0;
         plan.has_full_lifecycle = features.lifecycle && plan.scenario.services;
         plan.scenario.weights.graceful_shutdown += 2 * u64::from(plan.has_full_lifecycle);
@@ -347,6 +350,7 @@ impl Plan {
             upgrades_stores: false,
             has_partial_passes: false,
             batches_installs: false,
+            takes_shortcuts: false,
             moved_disks: BTreeMap::new(),
             peer_rollback_weight: 0,
             weights: Weights::wide(rng),

@@ -533,6 +533,7 @@ fn config(blocks: u64) -> HeadConfig {
         min_in_sync: 1,
         local_disks: Vec::new(),
         batches_installs: false,
+        takes_shortcuts: false,
         timing: HeadTiming { loaded_us: u64::MAX, ..HeadTiming::default() },
     }
 }

@@ -12,7 +12,7 @@ mod zeros;
 use std::ops::Range;
 
 use bytes::Bytes;
-use shoal_types::{BLOCK_BYTES, Body, Presence, buffer, invariant};
+use shoal_types::{BLOCK_BYTES, Body, Presence, buffer, invariant, mutant};
 
 use super::api::{ClientError, ClientOp, HeadCommand};
 use super::context::{Context, Env, Scope};
@@ -160,7 +160,11 @@ impl Admission {
                 break;
             } else {
                 let owner = Owner::Op { op: key, part };
-                at = add_sub_request(owner, effect, op.bytes.start, at..end, subs, cx);
+                let stop = add_sub_request(owner, effect, op.bytes.start, at..end, subs, cx);
+                if matches!(effect, Effect::Zero) && cx.takes_shortcuts {
+                    cx.extents.record_discard(key, &op.bytes, at);
+                }
+                at = stop;
             }
             part += 1;
         }
@@ -191,7 +195,15 @@ impl Admission {
             return;
         }
         match op.deferred_effect.take() {
-            None => self.complete(key, &mut cx.env),
+            None => {
+                let is_done = !op.has_failed();
+                mutant!(FailedDiscardEmptiesExtent => let is_done = true);
+                // A flatten must still visit the extent, because the clone's snapshots may need it.
+                let is_emptied = is_done && cx.layers.chain().ancestors.is_empty();
+                mutant!(FlattenSkipsDiscardedExtent => let is_emptied = is_done);
+                cx.extents.end_request(key, &op.bytes, is_emptied);
+                self.complete(key, &mut cx.env);
+            }
             Some(_) if op.has_failed() => self.complete(key, &mut cx.env),
             Some(effect) if op.listed_under != cx.layers.list_epoch() => {
                 self.list_extents(key, effect, subs, cx);

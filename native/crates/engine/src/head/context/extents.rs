@@ -7,11 +7,12 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use shoal_types::BLOCK_BYTES;
+use shoal_types::{BLOCK_BYTES, mutant};
 
 use super::layers::Scope;
 use super::pg::PgRef;
 use crate::common::Key;
+use crate::cover::cover;
 
 /// The head's bitmaps of the extents that may hold data, one for each [`Scope`]. That of
 /// `Scope::All` always exists, and the others are created when they are needed.
@@ -19,6 +20,9 @@ use crate::common::Key;
 pub(crate) struct Extents {
     blocks_per_extent: u64,
     maps: BTreeMap<Scope, ExtentMap>,
+    /// The extents that a request in flight discards whole and that no later one writes, each with
+    /// that request.
+    discards: BTreeMap<u64, Key>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -43,6 +47,12 @@ impl ExtentMap {
         }
     }
 
+    fn remove(&mut self, extent: u64) {
+        if let Some(word) = self.bits.get_mut((extent / 64) as usize) {
+            *word &= !(1 << (extent % 64));
+        }
+    }
+
     fn may_hold(&self, extent: u64) -> bool {
         self.bits.get((extent / 64) as usize).is_none_or(|word| word >> (extent % 64) & 1 == 1)
     }
@@ -51,7 +61,7 @@ impl ExtentMap {
 impl Extents {
     pub(crate) fn new(blocks_per_extent: u32) -> Self {
         let maps = [(Scope::All, ExtentMap::default())].into();
-        Self { blocks_per_extent: blocks_per_extent.into(), maps }
+        Self { blocks_per_extent: blocks_per_extent.into(), maps, discards: BTreeMap::new() }
     }
 
     pub(crate) fn blocks_per_extent(&self) -> u64 {
@@ -100,16 +110,53 @@ impl Extents {
                 map.add(block / self.blocks_per_extent);
             }
         }
+        mutant!(DiscardHidesLaterWrite => return);
+        if is_data {
+            self.discards.remove(&(block / self.blocks_per_extent));
+        }
+    }
+
+    /// Records that the request `op`, which discards `bytes`, has requested its lock at byte `at`.
+    pub(crate) fn record_discard(&mut self, op: Key, bytes: &Range<u64>, at: u64) {
+        let extent = at / self.extent_bytes();
+        if self.whole_extents(bytes).contains(&extent) {
+            self.discards.insert(extent, op);
+        }
+    }
+
+    /// Records the end of the request `op` for `bytes`. If `is_emptied` is set, the extents that it has
+    /// discarded whole count as unwritten again.
+    pub(crate) fn end_request(&mut self, op: Key, bytes: &Range<u64>, is_emptied: bool) {
+        if self.discards.is_empty() {
+            return;
+        }
+        let extents = self.whole_extents(bytes);
+        let all = self.maps.get_mut(&Scope::All).expect("this bitmap always exists");
+        for (extent, _) in self.discards.extract_if(extents, |_, owner| *owner == op) {
+            if is_emptied {
+                cover!("discarded extent forgotten");
+                all.remove(extent);
+            }
+        }
+    }
+
+    fn whole_extents(&self, bytes: &Range<u64>) -> Range<u64> {
+        let first = bytes.start.div_ceil(self.extent_bytes());
+        first..first.max(bytes.end / self.extent_bytes())
     }
 
     /// Records that a member has listed `blocks` as allocated.
     pub(crate) fn record_listed(&mut self, scope: Scope, blocks: Range<u64>) {
         let map = self.maps.get_mut(&scope).expect("the scope is being listed");
         let size = self.blocks_per_extent;
-        (blocks.start / size..blocks.end.div_ceil(size)).for_each(|extent| map.add(extent));
+        for extent in blocks.start / size..blocks.end.div_ceil(size) {
+            map.add(extent);
+            // A promoted replica may have missed a part of a discard that is still in flight.
+            self.discards.remove(&extent);
+        }
     }
 
-    /// Forgets the lists of a PG, so that they are fetched again. No bit is ever cleared.
+    /// Forgets the lists of a PG, so that they are fetched again. That clears no bit.
     pub(crate) fn invalidate(&mut self, pg_ref: PgRef) {
         self.maps.values_mut().for_each(|map| _ = map.listings.remove(&pg_ref));
     }

@@ -36,6 +36,8 @@ pub(crate) struct SubRequest {
     /// The key in [`SubRequests`], which also identifies the range lock.
     pub(crate) key: Key,
     pub(crate) owner: Owner,
+    /// The owners of the partial writes that were combined with this one, and share its result.
+    pub(crate) combined: Vec<Owner>,
     pub(crate) pg: PgRef,
     /// The layer of the write, or of a fetch that reads only one.
     pub(crate) layer: LayerId,
@@ -127,6 +129,7 @@ impl SubRequest {
         Self {
             key: Key(0),
             owner,
+            combined: Vec::new(),
             pg,
             layer,
             is_bottom: false,

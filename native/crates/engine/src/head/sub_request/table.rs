@@ -49,6 +49,11 @@ impl SubRequests {
         }
     }
 
+    /// Returns the sub-request of the same blocks that waits only for the lock of this one.
+    pub(crate) fn next_in_line(&self, key: Key) -> Option<Key> {
+        self.locks.next_in_line(key, self[key].range())
+    }
+
     /// Removes a sub-request and cancels its outstanding requests. It keeps its lock until `unlock`.
     pub(crate) fn remove(&mut self, key: Key, cx: &mut Context) -> SubRequest {
         self.deactivate(key, cx);

@@ -75,6 +75,11 @@ impl Patch {
         }
     }
 
+    /// Returns the indexes of the blocks that it changes.
+    pub(crate) fn blocks(&self) -> Range<usize> {
+        self.range().start / BLOCK_BYTES..self.range().end.div_ceil(BLOCK_BYTES)
+    }
+
     pub(crate) fn apply(&self, block: &mut [u8]) {
         match self {
             Self::Data { data, .. } => block[self.range()].copy_from_slice(data),

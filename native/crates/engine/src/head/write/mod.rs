@@ -4,6 +4,7 @@
 //! its version under that view's epoch. [`Writer`] does this for both schemes. The replicated
 //! scheme follows it in this file, and the erasure-coded one is in `shards`.
 
+mod combine;
 mod discard_queue;
 mod no_space;
 mod row_encoder;
@@ -25,7 +26,7 @@ use super::api::ClientError;
 use super::context::{Context, Deposed, Pg, Purpose, RefusalAction};
 use super::read;
 use super::scheme::{ErasureCoded, HOLE_BLOCKS_MIN, Replicated, Scheme};
-use super::sub_request::{Next, SpaceProbe, Stage, SubRequest, SubRequests, Work, Writing};
+use super::sub_request::{Next, Patch, SpaceProbe, Stage, SubRequest, SubRequests, Work, Writing};
 use crate::common::Key;
 use crate::cover::cover;
 use discard_queue::DiscardQueue;
@@ -77,8 +78,14 @@ pub(super) trait WriteScheme {
     /// Returns whether a write that holds its lock must still wait for earlier writes.
     fn must_wait(&self, sub: &SubRequest, pg: &Pg) -> bool;
 
-    /// Applies the patch of a partial write to the blocks that were just read.
-    fn merge(&self, sub: &mut SubRequest, writer: &mut Writer, cx: &mut Context) -> Next;
+    /// Applies the patches of partial writes to the blocks that were just read.
+    fn merge(
+        &self,
+        sub: &mut SubRequest,
+        patches: &[Patch],
+        writer: &mut Writer,
+        cx: &mut Context,
+    ) -> Next;
 
     /// Converts the data of a write that is about to start into the form that the members store:
     /// blocks with checksums, or shards.
@@ -293,8 +300,12 @@ impl Writer {
 
     /// Continues a partial write whose old blocks have arrived. It holds their exclusive lock
     /// throughout.
-    pub(super) fn merge(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {
-        read::descend(sub, cx).unwrap_or_else(|| cx.pgs.own_scheme().writes().merge(sub, self, cx))
+    pub(super) fn merge(&mut self, key: Key, subs: &mut SubRequests, cx: &mut Context) -> Next {
+        if let Some(next) = read::descend(&mut subs[key], cx) {
+            return next;
+        }
+        let patches = combine::take_patches(key, subs, cx);
+        cx.pgs.own_scheme().writes().merge(&mut subs[key], &patches, self, cx)
     }
 
     /// Starts writing back the old blocks that an undo has fetched.
@@ -494,10 +505,16 @@ impl WriteScheme for Replicated {
 
     fn on_complete(&self, _: &SubRequest, _: &mut Context) {}
 
-    fn merge(&self, sub: &mut SubRequest, writer: &mut Writer, cx: &mut Context) -> Next {
+    fn merge(
+        &self,
+        sub: &mut SubRequest,
+        patches: &[Patch],
+        writer: &mut Writer,
+        cx: &mut Context,
+    ) -> Next {
         let old = sub.fetched().found.pop().expect("a merge fetches one block");
-        let Work::Merge(patch, _) = &sub.work else { unreachable!("fetched for a merge") };
-        let data = cx.keys.patch(sub.block, &old, cx.layers.chain(), |block| patch.apply(block));
+        let apply = |block: &mut [u8]| patches.iter().for_each(|patch| patch.apply(block));
+        let data = cx.keys.patch(sub.block, &old, cx.layers.chain(), apply);
         match cx.layers.flat() {
             // A volume with one layer has no cut and no merge, so there is no layer to choose.
             Some(layer) if cx.pgs[sub.pg].level == 0 => {

@@ -55,36 +55,21 @@ impl WriteScheme for ErasureCoded {
         pg.uncommitted.overlaps(sub.range())
     }
 
-    fn merge(&self, sub: &mut SubRequest, _: &mut Writer, cx: &mut Context) -> Next {
+    fn merge(
+        &self,
+        sub: &mut SubRequest,
+        patches: &[Patch],
+        _: &mut Writer,
+        cx: &mut Context,
+    ) -> Next {
         let mut blocks = std::mem::take(&mut sub.fetched().found);
         assert!(!blocks.iter().any(is_lost), "a client's write has parity (rule E6)");
-        let Work::Merge(patch, siblings) = &sub.work else { unreachable!("fetched for a merge") };
-        let Range { start, end } = patch.range();
-        let mut siblings = *siblings;
-        let touched =
-            blocks.iter_mut().enumerate().take(end.div_ceil(BLOCK_BYTES)).skip(start / BLOCK_BYTES);
-        for (index, block) in touched {
-            let base = index * BLOCK_BYTES;
-            let bytes = start.max(base) - start..end.min(base + BLOCK_BYTES) - start;
-            let at = start.saturating_sub(base);
-            let len = bytes.len();
-            let chain = cx.layers.chain();
-            let apply = |part: Patch| {
-                cx.keys.patch(sub.block + index as u64, block, chain, |bytes| part.apply(bytes))
-            };
-            let state = |data| BlockState::Data { data, crc: 0 };
-            *block = match patch {
-                Patch::Zeros { .. } if len == BLOCK_BYTES => BlockState::Zero,
-                Patch::Data { data, .. } if len == BLOCK_BYTES && chain.key == LayerKey::Plain => {
-                    state(buffer::slice_or_copy(data, bytes).into())
-                }
-                Patch::Zeros { .. } => state(apply(Patch::Zeros { at, len }).into()),
-                Patch::Data { data, .. } => {
-                    state(apply(Patch::Data { at, data: data.slice(bytes) }).into())
-                }
-            };
-            siblings.remove(index);
+        let Work::Merge(_, mut siblings) = sub.work else { unreachable!("fetched for a merge") };
+        for patch in patches {
+            patch_row(sub.block, &mut blocks, patch, cx);
         }
+        mutant!(CombinedShardNotSent => let patches = &patches[..1]);
+        patches.iter().flat_map(Patch::blocks).for_each(|index| siblings.remove(index));
         sub.work = Work::Rows(blocks, siblings);
         Next::Restart { level: 0 }
     }
@@ -206,6 +191,33 @@ impl WriteScheme for ErasureCoded {
         }
         pg.uncommitted.forget_up_to(pg.seqs.watermark());
         cx.unpark(sub.pg);
+    }
+}
+
+/// Applies a patch to the `blocks` of a row, of which the first has the number `first`.
+fn patch_row(first: u64, blocks: &mut [BlockState], patch: &Patch, cx: &Context) {
+    let Range { start, end } = patch.range();
+    let chain = cx.layers.chain();
+    for index in patch.blocks() {
+        let block = &mut blocks[index];
+        let base = index * BLOCK_BYTES;
+        let bytes = start.max(base) - start..end.min(base + BLOCK_BYTES) - start;
+        let at = start.saturating_sub(base);
+        let len = bytes.len();
+        let apply = |part: Patch| {
+            cx.keys.patch(first + index as u64, block, chain, |bytes| part.apply(bytes))
+        };
+        let state = |data| BlockState::Data { data, crc: 0 };
+        *block = match patch {
+            Patch::Zeros { .. } if len == BLOCK_BYTES => BlockState::Zero,
+            Patch::Data { data, .. } if len == BLOCK_BYTES && chain.key == LayerKey::Plain => {
+                state(buffer::slice_or_copy(data, bytes).into())
+            }
+            Patch::Zeros { .. } => state(apply(Patch::Zeros { at, len }).into()),
+            Patch::Data { data, .. } => {
+                state(apply(Patch::Data { at, data: data.slice(bytes) }).into())
+            }
+        };
     }
 }
 

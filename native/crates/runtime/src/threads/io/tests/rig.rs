@@ -68,6 +68,7 @@ pub fn head_config() -> HeadConfig {
         min_in_sync: 1,
         local_disks: vec![DISK],
         batches_installs: false,
+        takes_shortcuts: true,
         timing: HeadTiming::default(),
     }
 }
