@@ -26,8 +26,13 @@ const stepBytes = (Math.round((volumeBytes / blockBytes) * 0.618) | 1) * blockBy
 const trialRequests = 1_000
 const rounds = 3
 
-/** Returns the requests per second. */
-async function run(image: string, shape: Shape, count: number, step = stepBytes): Promise<number> {
+/** Sends `count` requests, which are `step` bytes apart. Returns the requests per second. */
+export async function runQemuBench(
+  image: string,
+  shape: Shape,
+  count: number,
+  step = stepBytes,
+): Promise<number> {
   const numbers = { '-c': count, '-d': shape.depth, '-s': shape.blockBytes, '-S': step }
   const options = Object.entries(numbers).flat().map(String)
   if (shape.rw.endsWith('write')) options.push('-w', '--pattern=7')
@@ -56,8 +61,8 @@ async function measureShape(images: Images, shape: Shape, seconds: number): Prom
   for (let round = 0; round < rounds; round++) {
     for (const [protocol, found] of Object.entries(rates)) {
       const image = images[protocol as keyof Images]
-      const expected = found.at(-1) ?? (await run(image, shape, trialRequests))
-      found.push(await run(image, shape, Math.ceil((expected * seconds) / rounds)))
+      const expected = found.at(-1) ?? (await runQemuBench(image, shape, trialRequests))
+      found.push(await runQemuBench(image, shape, Math.ceil((expected * seconds) / rounds)))
     }
   }
   const median = (all: number[]) => Math.round(all.sort((a, b) => a - b)[all.length >> 1]!)
@@ -72,7 +77,7 @@ export async function measureIscsi(seconds: number): Promise<ProtocolRow[]> {
     const images = await exportVolumes(demo)
     const fill = { name: 'fill', rw: 'write', blockBytes: 2 ** 20, depth: 4 } as const
     for (const image of Object.values(images))
-      await run(image, fill, volumeBytes / fill.blockBytes, fill.blockBytes)
+      await runQemuBench(image, fill, volumeBytes / fill.blockBytes, fill.blockBytes)
     const rows: ProtocolRow[] = []
     for (const shape of shapes.filter(one => one.blockBytes === blockBytes)) {
       await demo.waitForFold()
