@@ -188,11 +188,6 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     ),
     (Mutant::SideEvictedInPart, "plain,liveness,paths,sites,outages", 13_010_037),
     (
-        Mutant::RevisionReadmitsSevered,
-        "compression,paths,lifecycle,batches,aimed-losses,cache,partial-passes,read-leases,store-upgrade",
-        9_340_601,
-    ),
-    (
         Mutant::BetterSideEvictedEarly,
         "snapshots,liveness,paths,sites,lifecycle,aimed-losses,cache,passing-faults,outages,partial-passes,read-leases,store-upgrade,restricted",
         12_410_014,
@@ -222,7 +217,6 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::RowsGoWithLayer, "erasure,liveness,block-status", 91),
     (Mutant::JoinerForgetsWatermark, "erasure,calm,liveness,paths,lifecycle", 7_201_845),
     (Mutant::SalvageDropsPending, "erasure,calm,liveness,paths,lifecycle", 7_400_483),
-    (Mutant::RefusedSameDataRepeated, "compression", 56_010_813),
     (Mutant::PausedSweepContinues, "reversals", 2),
     (Mutant::OldImageAccepted, "plain,no-verification,lifecycle", 86),
     (Mutant::IdlePeerEvicted, "plain,lifecycle,audits", 1),
@@ -308,6 +302,8 @@ const DETECTED_BY_WALK: &[Mutant] = &[
 /// Mutants that tests of the engine, the path table, the metadata service or `local` detect.
 const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::H6AcksAcrossEpochs,
+    Mutant::RevisionReadmitsSevered,
+    Mutant::RefusedSameDataRepeated,
     Mutant::FailedDiscardEmptiesExtent,
     Mutant::FlattenSkipsDiscardedExtent,
     Mutant::CombinedWriteIgnoresError,

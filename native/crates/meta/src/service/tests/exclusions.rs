@@ -299,6 +299,27 @@ fn a_bad_port_is_not_excluded_if_only_its_peer_has_current_data() {
 }
 
 #[test]
+fn a_new_choice_of_the_side_does_not_readmit_a_peer_whose_reports_have_a_gap() {
+    let still_excluded = || {
+        let mut cluster = cluster_with_head(3);
+        // The PGs are writable only with the replicas of peer 2.
+        let (policy, min_in_sync) = (fixture::POLICY, Some(3));
+        cluster.ok(1, Command::SetPolicy { policy, name: None, min_in_sync, reads: None });
+        set_links(&mut cluster, 3, &[2, 4], &[]);
+        cluster.run_ms(3_000);
+        (0..2).for_each(|_| report(&mut cluster, 4, 3, ReportKind::Silent));
+        assert_eq!(excluded(&cluster), [2, 4].map(|peer| (peer, ExclusionCause::Partition)));
+        let until_ms = cluster.services[&2].lease_until_ms();
+        cluster.run_until("a renewal", |cluster| cluster.services[&2].lease_until_ms() > until_ms);
+        cluster.isolated.push(2);
+        (0..11).for_each(|_| report(&mut cluster, 4, 3, ReportKind::Silent));
+        excluded(&cluster).into_iter().map(|(peer, _)| peer).collect::<Vec<_>>()
+    };
+    let outcomes = without_and_with(Mutant::RevisionReadmitsSevered, still_excluded);
+    assert_eq!(outcomes, [vec![2, 4], vec![4]]);
+}
+
+#[test]
 fn the_side_that_has_lost_does_not_evict_a_slow_peer_of_the_other() {
     let evicts = || {
         let mut cluster = cluster_with_head(3);
