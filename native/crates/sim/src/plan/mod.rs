@@ -313,12 +313,11 @@ impl Plan {
         let nearly_full = rng.percent(15);
         // A full disk may never finish its resync, so `min_in_sync` must not depend on it.
         let two = replicas > 1 && rng.percent(60) && !nearly_full;
-        let min_in_sync = if two { 2 } else { 1 };
         let all = (blocks * volumes) as usize;
         Self {
             peers,
             replicas,
-            min_in_sync,
+            min_in_sync: if two { 2 } else { 1 },
             volumes,
             pg_count: 1 << rng.below(3),
             blocks,
