@@ -116,6 +116,31 @@ fn a_failed_discard_keeps_its_extent_allocated() {
 }
 
 #[test]
+fn a_discard_visits_only_the_written_units_of_an_extent() {
+    let size_bytes = 1 << 30;
+    let config = HeadConfig { size_bytes, blocks_per_extent: 1024, ..config() };
+    let mut harness = Harness::of(config, ReadMode::Lease).activated();
+    harness.request(1, ClientOp::Write { offset: 2303 * 4096, data: vec![7; 8192].into() });
+    harness.answer_all(written);
+    let mut discard = |op_id| {
+        harness.request(op_id, ClientOp::Zero { offset: 0, len: size_bytes });
+        harness.answer_all(|request| {
+            let Request::Extents { blocks_per_extent, .. } = request else { return None };
+            extents(request, &[300, 16_384, 200_000].map(|at| at / u64::from(*blocks_per_extent)))
+        });
+        let mut sent = Vec::new();
+        while !harness.sent.is_empty() {
+            sent.extend(zeros_sent(&harness));
+            harness.answer_all(written);
+        }
+        assert_eq!(harness.done.last(), Some(&(op_id, Ok(ClientReply::Written))));
+        sent
+    };
+    assert_eq!(discard(2), [256, 2048, 2304, 16_384, 199_936]);
+    assert!(discard(3).is_empty());
+}
+
+#[test]
 fn blocks_count_as_allocated_if_no_member_can_read_their_index() {
     let mut harness = Harness::active(ReadMode::Lease);
     harness.request(1, ClientOp::Allocation { offset: 0, len: 8192 });

@@ -162,7 +162,7 @@ impl Admission {
                 let owner = Owner::Op { op: key, part };
                 let stop = add_sub_request(owner, effect, op.bytes.start, at..end, subs, cx);
                 if matches!(effect, Effect::Zero) && cx.takes_shortcuts {
-                    cx.extents.record_discard(key, &op.bytes, at);
+                    cx.extents.record_discard(key, at..stop);
                 }
                 at = stop;
             }
@@ -292,7 +292,7 @@ fn add_sub_request(
         }
     }
     if effect.is_write() {
-        cx.extents.record_write(blocks.start, !matches!(work, Work::Write(_)));
+        cx.extents.record_write(blocks.clone(), !matches!(work, Work::Write(_)));
     }
     let pg = cx.pgs.of_block(cx.layers.first_level(), blocks.start);
     invariant!(!cx.pgs.is_foreign(pg), "a lane serves only its own PGs");

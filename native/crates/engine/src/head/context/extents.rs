@@ -3,10 +3,14 @@
 //! Before a large discard, a block status or a sweep, the head fetches the list of allocated
 //! extents from each PG in the range (`read/listing.rs`). One fetch is enough, because the head is
 //! the only writer and keeps the bitmap current from then on. Each [`Scope`] has its own bitmap.
+//!
+//! The lists and the bitmaps divide an extent into *units* of at most one message, so that a single
+//! written block costs one sub-request.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::{BLOCK_BYTES, mutant};
 
 use super::layers::Scope;
@@ -19,15 +23,16 @@ use crate::cover::cover;
 #[derive(Clone, Debug)]
 pub(crate) struct Extents {
     blocks_per_extent: u64,
+    unit_blocks: u64,
     maps: BTreeMap<Scope, ExtentMap>,
-    /// The extents that a request in flight discards whole and that no later one writes, each with
+    /// The units that a request in flight discards whole and that no later one writes, each with
     /// that request.
     discards: BTreeMap<u64, Key>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ExtentMap {
-    /// One bit per extent of the volume. A set bit means that the extent may hold data.
+    /// One bit per unit of the volume. A set bit means that the unit may hold data.
     bits: Vec<u64>,
     pub(crate) listings: BTreeMap<PgRef, Listing>,
 }
@@ -41,27 +46,57 @@ pub(crate) enum Listing {
 }
 
 impl ExtentMap {
-    fn add(&mut self, extent: u64) {
-        if let Some(word) = self.bits.get_mut((extent / 64) as usize) {
-            *word |= 1 << (extent % 64);
+    fn add(&mut self, unit: u64) {
+        if let Some(word) = self.bits.get_mut((unit / 64) as usize) {
+            *word |= 1 << (unit % 64);
         }
     }
 
-    fn remove(&mut self, extent: u64) {
-        if let Some(word) = self.bits.get_mut((extent / 64) as usize) {
-            *word &= !(1 << (extent % 64));
+    fn remove(&mut self, unit: u64) {
+        if let Some(word) = self.bits.get_mut((unit / 64) as usize) {
+            *word &= !(1 << (unit % 64));
         }
     }
 
-    fn may_hold(&self, extent: u64) -> bool {
-        self.bits.get((extent / 64) as usize).is_none_or(|word| word >> (extent % 64) & 1 == 1)
+    /// Returns the first of `units` that may hold data, or else their end.
+    fn first_held(&self, units: Range<u64>) -> u64 {
+        let mut unit = units.start;
+        while unit < units.end {
+            let Some(word) = self.bits.get((unit / 64) as usize) else { return unit };
+            match word >> (unit % 64) {
+                0 => unit = (unit + 1).next_multiple_of(64),
+                rest => return units.end.min(unit + u64::from(rest.trailing_zeros())),
+            }
+        }
+        units.end
     }
 }
 
 impl Extents {
     pub(crate) fn new(blocks_per_extent: u32) -> Self {
         let maps = [(Scope::All, ExtentMap::default())].into();
-        Self { blocks_per_extent: blocks_per_extent.into(), maps, discards: BTreeMap::new() }
+        let unit_blocks = 1 << (blocks_per_extent | MESSAGE_BLOCKS_MAX).trailing_zeros();
+        let blocks_per_extent = blocks_per_extent.into();
+        Self { blocks_per_extent, unit_blocks, maps, discards: BTreeMap::new() }
+    }
+
+    pub(crate) fn unit_blocks(&self) -> u64 {
+        self.unit_blocks
+    }
+
+    fn unit_bytes(&self) -> u64 {
+        self.unit_blocks * BLOCK_BYTES as u64
+    }
+
+    /// Returns the units that contain any of `blocks`.
+    fn units_of(&self, blocks: Range<u64>) -> Range<u64> {
+        blocks.start / self.unit_blocks..blocks.end.div_ceil(self.unit_blocks)
+    }
+
+    /// Returns the units that lie wholly within `bytes`.
+    fn units_within(&self, bytes: &Range<u64>) -> Range<u64> {
+        let first = bytes.start.div_ceil(self.unit_bytes());
+        first..first.max(bytes.end / self.unit_bytes())
     }
 
     pub(crate) fn blocks_per_extent(&self) -> u64 {
@@ -77,15 +112,15 @@ impl Extents {
         self.maps.get_mut(&scope)
     }
 
-    /// Creates the bitmap of a scope unless it exists. `written` are the first blocks of the writes
+    /// Creates the bitmap of a scope unless it exists. `written` are the blocks of the writes
     /// in flight, which the lists may not include.
-    pub(crate) fn add_scope(&mut self, scope: Scope, written: impl Iterator<Item = u64>) {
+    pub(crate) fn add_scope(&mut self, scope: Scope, written: impl Iterator<Item = Range<u64>>) {
         if self.maps.contains_key(&scope) {
             return;
         }
         let bits = vec![0; self.maps[&Scope::All].bits.len()];
         let mut map = ExtentMap { bits, listings: BTreeMap::new() };
-        written.for_each(|block| map.add(block / self.blocks_per_extent));
+        written.flat_map(|blocks| self.units_of(blocks)).for_each(|unit| map.add(unit));
         self.maps.insert(scope, map);
     }
 
@@ -96,63 +131,56 @@ impl Extents {
     /// Grows the bitmaps to the volume's size. The lists must then be fetched again, because extents
     /// beyond the old end were ignored.
     pub(crate) fn grow(&mut self, size_bytes: u64) {
-        let words = size_bytes.div_ceil(self.extent_bytes()).div_ceil(64) as usize;
+        let words = size_bytes.div_ceil(self.unit_bytes()).div_ceil(64) as usize;
         for map in self.maps.values_mut().filter(|map| words > map.bits.len()) {
             map.bits.resize(words, 0);
             map.listings.clear();
         }
     }
 
-    /// Records a write to the extent of `block`. Zeros are a change, but allocate nothing.
-    pub(crate) fn record_write(&mut self, block: u64, is_data: bool) {
+    /// Records a write to `blocks`. Zeros are a change, but allocate nothing.
+    pub(crate) fn record_write(&mut self, blocks: Range<u64>, is_data: bool) {
+        let units = self.units_of(blocks);
         for (scope, map) in &mut self.maps {
             if is_data || *scope != Scope::All {
-                map.add(block / self.blocks_per_extent);
+                units.clone().for_each(|unit| map.add(unit));
             }
         }
         mutant!(DiscardHidesLaterWrite => return);
         if is_data {
-            self.discards.remove(&(block / self.blocks_per_extent));
+            units.for_each(|unit| _ = self.discards.remove(&unit));
         }
     }
 
-    /// Records that the request `op`, which discards `bytes`, has requested its lock at byte `at`.
-    pub(crate) fn record_discard(&mut self, op: Key, bytes: &Range<u64>, at: u64) {
-        let extent = at / self.extent_bytes();
-        if self.whole_extents(bytes).contains(&extent) {
-            self.discards.insert(extent, op);
-        }
+    /// Records that the request `op` has requested the lock with which it discards `bytes`.
+    pub(crate) fn record_discard(&mut self, op: Key, bytes: Range<u64>) {
+        self.discards.extend(self.units_within(&bytes).map(|unit| (unit, op)));
     }
 
-    /// Records the end of the request `op` for `bytes`. If `is_emptied` is set, the extents that it has
+    /// Records the end of the request `op` for `bytes`. If `is_emptied` is set, the units that it has
     /// discarded whole count as unwritten again.
     pub(crate) fn end_request(&mut self, op: Key, bytes: &Range<u64>, is_emptied: bool) {
         if self.discards.is_empty() {
             return;
         }
-        let extents = self.whole_extents(bytes);
+        let units = self.units_within(bytes);
         let all = self.maps.get_mut(&Scope::All).expect("this bitmap always exists");
-        for (extent, _) in self.discards.extract_if(extents, |_, owner| *owner == op) {
+        for (unit, _) in self.discards.extract_if(units, |_, owner| *owner == op) {
             if is_emptied {
                 cover!("discarded extent forgotten");
-                all.remove(extent);
+                all.remove(unit);
             }
         }
     }
 
-    fn whole_extents(&self, bytes: &Range<u64>) -> Range<u64> {
-        let first = bytes.start.div_ceil(self.extent_bytes());
-        first..first.max(bytes.end / self.extent_bytes())
-    }
-
     /// Records that a member has listed `blocks` as allocated.
     pub(crate) fn record_listed(&mut self, scope: Scope, blocks: Range<u64>) {
+        let units = self.units_of(blocks);
         let map = self.maps.get_mut(&scope).expect("the scope is being listed");
-        let size = self.blocks_per_extent;
-        for extent in blocks.start / size..blocks.end.div_ceil(size) {
-            map.add(extent);
+        for unit in units {
+            map.add(unit);
             // A promoted replica may have missed a part of a discard that is still in flight.
-            self.discards.remove(&extent);
+            self.discards.remove(&unit);
         }
     }
 
@@ -187,18 +215,14 @@ impl Extents {
     }
 
     /// Returns the end of the unallocated range that starts at byte `at`, limited to `end`. Returns
-    /// `at` if that extent may hold data, or if the scope has no bitmap.
+    /// `at` if that unit may hold data, or if the scope has no bitmap.
     pub(crate) fn hole_end(&self, scope: Scope, at: u64, end: u64) -> u64 {
         let Some(map) = self.maps.get(&scope) else { return at };
-        let extent_bytes = self.extent_bytes();
-        let mut extent = at / extent_bytes;
-        while extent * extent_bytes < end && !map.may_hold(extent) {
-            extent += 1;
-        }
-        (extent * extent_bytes).clamp(at, end)
+        let size = self.unit_bytes();
+        (map.first_held(at / size..end.div_ceil(size)) * size).clamp(at, end)
     }
 
-    /// Counts the extents with an index below `end` that may hold data.
+    /// Counts the units with an index below `end` that may hold data.
     pub(crate) fn count_below(&self, scope: Scope, end: u64) -> u64 {
         let count = |(at, word): (u64, &u64)| {
             let kept = end.saturating_sub(at * 64).min(64) as u32;

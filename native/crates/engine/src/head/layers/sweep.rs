@@ -553,7 +553,7 @@ impl Sweep {
         cx: &mut Context,
     ) {
         self.step(unit).open_writes += 1;
-        cx.extents.record_write(write.block, true);
+        cx.extents.record_write(write.range(), true);
         cx.ready.push_back(subs.insert(write));
     }
 
@@ -635,10 +635,10 @@ impl Sweep {
     }
 
     fn progress(&self, cx: &Context) -> ChainReport {
-        let extent_blocks = cx.extents.blocks_per_extent();
+        let unit_blocks = cx.extents.unit_blocks();
         let count = |below| cx.extents.count_below(self.listed_scope(), below);
-        let failed: BTreeSet<u64> = self.failed.iter().map(|unit| unit / extent_blocks).collect();
-        let done = count(self.cursor / extent_blocks).saturating_sub(failed.len() as u64);
+        let failed = &self.failed;
+        let done = count(self.cursor / unit_blocks).saturating_sub(failed.len() as u64);
         let percent = (done * 100 / count(u64::MAX).max(1)).min(99) as u8;
         let stall =
             if failed.is_empty() && self.refused_unit.is_none() { None } else { self.stall };

@@ -28,7 +28,7 @@ pub(in crate::head) fn start_lists(
     subs: &mut SubRequests,
     cx: &mut Context,
 ) -> u32 {
-    cx.extents.add_scope(scope, subs.iter().filter(|sub| !sub.is_read()).map(|sub| sub.block));
+    cx.extents.add_scope(scope, subs.iter().filter(|sub| !sub.is_read()).map(SubRequest::range));
     let first = cx.layers.first_level();
     let last = if scope == Scope::All { cx.layers.last_level() } else { first };
     mutant!(ExtentsOfTopOnly => let last = first);

@@ -68,7 +68,7 @@ impl ReadScheme for Replicated {
                 verify(sub, disk, blocks, |index| layers[index], now_us)
             }
             Reply::Extents { extents, after } => {
-                let range_blocks = cx.extents.blocks_per_extent();
+                let range_blocks = cx.extents.unit_blocks();
                 let page = Page { indexes: extents, range_blocks, next: after };
                 listing::on_page(sub, disk, page, cx).unwrap_or_else(|| listing::complete(sub, cx))
             }
@@ -92,7 +92,7 @@ impl ReadScheme for Replicated {
     }
 
     fn listed_size(&self, _: &SubRequest, cx: &Context) -> u32 {
-        cx.extents.blocks_per_extent() as u32
+        cx.extents.unit_blocks() as u32
     }
 }
 
