@@ -18,8 +18,11 @@ import { BackupExports, type BackupSockets } from './protection/backup-exports/b
 import { BackupWriter } from './protection/backups/backup-writer.ts'
 import { Backups } from './protection/backups/backups.ts'
 import { ClusterRestores } from './protection/backups/cluster-restores.ts'
+import { GroupRestores } from './protection/backups/group-restores.ts'
 import { GroupRollbacks } from './protection/backups/group-rollbacks.ts'
 import { Restorer } from './protection/backups/restorer.ts'
+import { Restores } from './protection/backups/restores.ts'
+import { StoredBackups } from './protection/backups/stored-backups.ts'
 import { Targets } from './protection/backups/targets.ts'
 import { TestRestores } from './protection/backups/test-restores.ts'
 import { TargetUpkeep } from './protection/backups/upkeep.ts'
@@ -53,10 +56,13 @@ export class SiteServices {
   readonly receiver: Receiver
   readonly targets: Targets
   readonly backups: Backups
+  readonly stored: StoredBackups
+  readonly restores: Restores
   readonly backupExports: BackupExports
   readonly verifier: Verifier
   readonly upkeep: TargetUpkeep
   readonly groupRollbacks: GroupRollbacks
+  readonly groupRestores: GroupRestores
   readonly clusterRestores: ClusterRestores
   readonly schedules: NamedSchedules
   readonly obligations: Obligations
@@ -79,10 +85,17 @@ export class SiteServices {
     this.targets = new Targets(context)
     const tests = new TestRestores(context, this.targets)
     this.verifier = new Verifier(context, this.targets, tests)
-    this.backups = new Backups(context, this.targets, this.verifier, tests)
-    this.backupExports = new BackupExports(context, this.targets, this.backups)
+    this.backups = new Backups(context, this.targets)
+    this.stored = new StoredBackups(context, this.targets, this.verifier, tests)
+    this.restores = new Restores(context, this.stored)
+    this.backupExports = new BackupExports(context, this.targets, this.stored)
     this.upkeep = new TargetUpkeep(context, this.targets)
-    this.groupRollbacks = new GroupRollbacks(context, this.targets, this.backups)
+    this.groupRollbacks = new GroupRollbacks(context, this.targets, this.restores)
+    this.groupRestores = new GroupRestores(context, {
+      stored: this.stored,
+      restores: this.restores,
+      rollbacks: this.groupRollbacks,
+    })
     this.clusterRestores = new ClusterRestores(context)
     this.schedules = new NamedSchedules(context.cluster)
     this.obligations = new Obligations(context)

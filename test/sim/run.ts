@@ -20,6 +20,7 @@ import { Shares } from './actors/shares.ts'
 import { Snapshots } from './actors/snapshots.ts'
 import { Stage, type Workload } from './actors/stage.ts'
 import { Tenant } from './actors/tenant.ts'
+import { checkNoTaskLeft } from './checks/tasks.ts'
 import { type Options, type Plan, planOf, type WorkloadName } from './plan.ts'
 import type { Cluster } from './world/cluster.ts'
 import { installSandbox } from './world/sandbox.ts'
@@ -173,7 +174,10 @@ class Run {
         if (round < adviceRoundsMax)
           await followAdvice(this.#stage, this.#remedies(), cluster, findings)
       }
-      if (left.length === 0) return
+      if (left.length === 0) {
+        for (const cluster of world.clusters) checkNoTaskLeft(world, cluster)
+        return
+      }
       if (round === adviceRoundsMax) {
         const { code, message, next } = left[0]!
         return world.fail('advice', `${code} outlasts its next step: ${message}; next: ${next}`)

@@ -90,7 +90,7 @@ const allowedImports: Record<string, readonly string[]> = {
 
   'clients/web': [...apiClient, 'api/endpoints'],
   'clients/apply': apiClient,
-  'clients/restore': [...apiClient, 'clients/apply'],
+  'clients/restore': [...apiClient, 'clients/apply', 'services/protection/backups/restore-choice'],
   'clients/support': [...apiClient, 'api/endpoints', 'services/doctor'],
   'clients/qualify': apiClient,
   'clients/demo': [...apiClient, ...mounting],

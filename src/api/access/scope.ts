@@ -151,6 +151,7 @@ const projectSubjects: Partial<Record<EndpointName | typeof eventStreamOperation
   'backup.create_group': ({ body }) => body.volumes,
   'backup.cancel': inBody,
   'backup.restore': ({ body }) => [body.volume, body.name],
+  'backup.restore_group': inBody,
   'backup.roll_back_group': ({ body }) => body.members.flatMap(one => [one.volume, one.name]),
 }
 

@@ -6,6 +6,7 @@ import { ShoalError } from '../../common/errors.ts'
 import { isSnapshotName } from '../../common/names.ts'
 import { requireRole } from '../../common/roles.ts'
 import { defaultVerification } from '../../services/protection/backups/default-verification.ts'
+import type { RestoreGuard } from '../../services/protection/backups/group-restores.ts'
 import { keepReasons } from '../../services/protection/backups/retention.ts'
 import { Ranges, TargetSchema, VerifySchema } from '../../services/protection/backups/schemas.ts'
 import { groupVolumesMax } from '../../state/schedules/records.ts'
@@ -17,6 +18,7 @@ import { firstRows, firstRowsFields } from './first-rows.ts'
 import { Certificates, Interval, jobFields, Rate } from './mirrors.ts'
 import {
   Decrypt,
+  Default,
   Flag,
   keepOwedFields,
   Model,
@@ -26,6 +28,7 @@ import {
   Secret,
   Strict,
 } from './schemas.ts'
+import { TaskId } from './tasks.ts'
 
 const jobStatesWorstFirst = ['failed', 'incomplete', 'running', 'waiting', 'suspended', 'idle']
 const Text = Type.String({ minLength: 1, maxLength: 255 })
@@ -190,6 +193,11 @@ const JobSchema = Model('BackupJob', {
   ...jobFields,
 })
 
+const startedFields = {
+  snapshot: Type.String({ description: 'the name of each backup that was started' }),
+  task: Type.Optional(TaskId),
+}
+
 const RestoreSchema = Model('RestoreJob', {
   volume: Type.String(),
   into: Type.Enum(['new_volume', 'rollback', 'snapshot']),
@@ -204,6 +212,7 @@ const RestoreSchema = Model('RestoreJob', {
   warning: Type.Optional(
     Type.String({ description: 'at its start: what is doubtful about the choice of the backup' }),
   ),
+  task: Type.Optional(TaskId),
   ...jobFields,
 })
 
@@ -333,7 +342,7 @@ export const backupRoutes = {
       reply: Type.Array(BackupSchema),
     },
     async ({ services, caller, params, query }) => {
-      const stored = await services.sites.backups.list(
+      const stored = await services.sites.stored.list(
         params.name,
         query.volume ?? null,
         caller.prefix,
@@ -375,7 +384,7 @@ export const backupRoutes = {
     {
       endpoint: 'POST /v1/backups',
       role: 'operator',
-      summary: 'Take a snapshot and start its backup; it is complete when its job is idle again',
+      summary: 'Take a snapshot and start its backup, as a task',
       body: Type.Object({
         volume: Name,
         target: Name,
@@ -383,12 +392,12 @@ export const backupRoutes = {
         decrypt: Decrypt,
         limit: OrNull(Rate),
       }),
-      reply: JobSchema,
+      reply: Model('BackupJob', { ...JobSchema.properties, ...startedFields }),
     },
     async ({ services, caller, body: { volume, target, full, limit, decrypt } }) => {
       if (!decrypt) await services.sites.backups.refusePlainTarget(volume, target)
       return withTenantRoom({ services, caller }, [volume], () =>
-        services.sites.backups.create(volume, target, full, limit),
+        services.sites.backups.create(volume, target, full, limit, caller.prefix),
       )
     },
   ),
@@ -407,13 +416,13 @@ export const backupRoutes = {
           'freeze the file systems meanwhile; they must be on this peer or in one of its guests',
         ),
       }),
-      reply: Type.Object({ snapshot: Type.String({ description: 'the name of each backup' }) }),
+      reply: Type.Object(startedFields),
     },
     async ({ services, caller, body, signal }) => {
       for (const volume of body.decrypt ? [] : body.volumes)
         await services.sites.backups.refusePlainTarget(volume, body.target)
       return withTenantRoom({ services, caller }, body.volumes, () =>
-        services.sites.backups.createGroup(body, signal),
+        services.sites.backups.createGroup({ ...body, prefix: caller.prefix }, signal),
       )
     },
   ),
@@ -459,7 +468,7 @@ export const backupRoutes = {
       ),
     },
     ({ services, body }) =>
-      services.sites.backups.previewRetention(body.volume, body.target, withStoredRetention(body)),
+      services.sites.stored.previewRetention(body.volume, body.target, withStoredRetention(body)),
   ),
   'backup.pin': define(
     {
@@ -474,7 +483,7 @@ export const backupRoutes = {
       }),
     },
     async ({ services, body }) => ({
-      ...(await services.sites.backups.pin(body, body.pinned)),
+      ...(await services.sites.stored.pin(body, body.pinned)),
       pinned: body.pinned,
     }),
   ),
@@ -531,7 +540,7 @@ export const backupRoutes = {
         earlier: Type.Array(VerifySchema),
       }),
     },
-    ({ services, body, signal }) => services.sites.backups.verify(body, signal),
+    ({ services, body, signal }) => services.sites.stored.verify(body, signal),
   ),
   'backup.test_restore': define(
     {
@@ -548,7 +557,7 @@ export const backupRoutes = {
       }),
     },
     ({ services, body, signal }) =>
-      services.sites.backups.testRestore(body.volume, body.target, signal),
+      services.sites.stored.testRestore(body.volume, body.target, signal),
   ),
   'backup.delete': define(
     {
@@ -563,7 +572,7 @@ export const backupRoutes = {
         }),
       }),
     },
-    ({ services, body }) => services.sites.backups.delete(body, body.dry_run),
+    ({ services, body }) => services.sites.stored.delete(body, body.dry_run),
   ),
   'backup.roll_back_group': define(
     {
@@ -593,6 +602,44 @@ export const backupRoutes = {
       return withTenantRoom({ services, caller }, names, () =>
         groupRollbacks.start({ ...wanted, prefix: caller.prefix }),
       )
+    },
+  ),
+  'backup.restore_group': define(
+    {
+      endpoint: 'POST /v1/backups/group-restore',
+      role: 'operator',
+      needsVoter: 'no_witness',
+      summary: 'Start to restore all volumes that were backed up at one instant with this one',
+      body: Type.Object({
+        ...selector,
+        at_ms: Type.Optional(
+          Type.Integer({
+            minimum: 0,
+            description: 'take the newest of this time or earlier, in Unix ms',
+          }),
+        ),
+        cluster: OrNull(Type.String({ description: 'use only the backups of this cluster' })),
+        suffix: Default(
+          Type.String({ maxLength: 63, description: 'is appended to each name' }),
+          '',
+        ),
+        rollback: Type.Optional(
+          Type.Boolean({ description: 'replace the content of the detached volumes, all or none' }),
+        ),
+        policy: OrNull(Name),
+        encrypt: Type.Optional(Type.Boolean()),
+        skip_damaged: Flag('restore what is left of damaged backups'),
+        with_settings: Type.Optional(Type.Boolean({ description: 'as for one volume' })),
+      }),
+      reply: Type.Array(RestoreSchema),
+    },
+    ({ services, caller, body }) => {
+      if (body.with_settings) requireRole(caller, 'admin', 'restoring settings and schedules')
+      const guard: RestoreGuard = {
+        checkNames: names => requireInScope(caller, names),
+        withRoom: (names, work) => withTenantRoom({ services, caller }, names, work),
+      }
+      return services.sites.groupRestores.start({ ...body, prefix: caller.prefix }, guard)
     },
   ),
   'backup.restore': define(
@@ -636,7 +683,7 @@ export const backupRoutes = {
       const isInPlace = (body.rollback || isSnapshotName(body.name)) && !body.dry_run
       const existing = isInPlace ? [body.name.split('@')[0]!] : []
       return withTenantRoom({ services, caller }, existing, () =>
-        services.sites.backups.restore({ ...body, prefix: caller.prefix }),
+        services.sites.restores.start({ ...body, prefix: caller.prefix }),
       )
     },
   ),

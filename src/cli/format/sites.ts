@@ -8,7 +8,7 @@ import { formatSizeCell, renderFields } from './output.ts'
 import { abbreviate, formatRetention, formatTime } from './snapshots.ts'
 
 type Mirror = Reply<'mirror.show'>
-type BackupJob = Reply<'backup.create'>
+type BackupJob = Reply<'backup.status'>['backups'][number]
 type Restore = Reply<'backup.restore'>
 
 /** The columns of `mirror list --remotes`. */

@@ -9,20 +9,18 @@ import { defaults } from '../../common/defaults.ts'
 import { isOutage, ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Labels } from '../../common/labels.ts'
 import { mutant } from '../../common/mutants.ts'
+import {
+  type Backup,
+  backupsOfDeleted,
+  chooseForCluster,
+  chooseOne,
+  writersOf,
+  writtenBy,
+} from '../../services/protection/backups/restore-choice.ts'
 import { labelChanges, visibleLabels } from '../apply/applied-labels.ts'
 import { Rebuild, type Rebuilt, type VolumeEntry } from '../apply/rebuild.ts'
 import { mirrorAdopter, mirrorWarnings, pausedAdoptions } from './mirrors.ts'
-import { type Backup, backupsOfDeleted, chooseForCluster } from './selection.ts'
-import {
-  catchUp,
-  chooseOne,
-  hasSucceeded,
-  type RestoreOptions,
-  rowOf,
-  type VolumeRestore,
-  writersOf,
-  writtenBy,
-} from './volumes.ts'
+import { catchUp, hasSucceeded, type RestoreOptions, rowOf, type VolumeRestore } from './volumes.ts'
 
 type Restores = Reply<'backup.status'>['restores']
 type Saved = Reply<'backup_target.configuration'>

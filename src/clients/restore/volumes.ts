@@ -1,11 +1,18 @@
-// Implements `shoal backup restore --all`, and the steps that it shares with `--group`. Each volume has a
-// job of its own in the cluster, so the command keeps no state, and one job that fails stops no other.
+// Implements `shoal backup restore --all`, and follows the restores of that and of `--group`. Each
+// volume has a job of its own in the cluster, so the command keeps no state, and one job that fails
+// stops no other.
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { sleep } from '../../common/clock.ts'
-import { ShoalError, toShoalError } from '../../common/errors.ts'
+import { toShoalError } from '../../common/errors.ts'
 import { Progress } from '../../common/text/progress.ts'
-import { type Backup, chooseAll } from './selection.ts'
+import {
+  type Backup,
+  candidatesOf,
+  chooseAll,
+  chooseOne,
+  writersOf,
+} from '../../services/protection/backups/restore-choice.ts'
 
 const pollMs = 500
 
@@ -33,7 +40,7 @@ export interface VolumeRestore {
   /** What the operator should know about the choice of the backup. */
   warning?: string
   /** Set for a rollback that ends only together with the other rollbacks of its group. */
-  is_joint?: true
+  is_joint?: true | undefined
 }
 
 /**
@@ -47,7 +54,11 @@ export async function startRestores(
   cluster: string | null,
   options: RestoreOptions,
 ): Promise<VolumeRestore[]> {
-  const backups = await listBackups(api, target, cluster, options.at_ms)
+  const backups = candidatesOf(await api.call('backup.list', { params: { name: target } }), {
+    ...options,
+    target,
+    cluster,
+  })
   const { restores } = await api.call('backup.status')
   const all: VolumeRestore[] = []
   for (const { backup, skip, warning } of chooseAll(backups)) {
@@ -71,29 +82,6 @@ export async function startRestores(
     }
   }
   return all
-}
-
-/**
- * Lists the backups in a target, or only those of `cluster`; see `writtenBy`.
- * @throws ShoalError `not_found` if it has none.
- */
-export async function listBackups(
-  api: ApiClient,
-  target: string,
-  cluster: string | null,
-  atMs = Infinity,
-): Promise<Backup[]> {
-  const all = await api.call('backup.list', { params: { name: target } })
-  // The time of a backup whose manifest is damaged is unknown.
-  const backups = all.filter(one => one.taken_at === null || Date.parse(one.taken_at) <= atMs)
-  if (backups.length > 0) return cluster === null ? backups : writtenBy(backups, cluster)
-  throw new ShoalError(
-    'not_found',
-    `${target} has no backups${all.length > 0 ? ' of that time' : ''}`,
-    {
-      next: 'check its address: shoal backup status',
-    },
-  )
 }
 
 /**
@@ -161,35 +149,6 @@ export function exists(api: ApiClient, name: string): Promise<boolean> {
       if (toShoalError(thrown).code === 'not_found') return false
       throw thrown
     })
-}
-
-/**
- * Returns the backups of the cluster that has the name `cluster`, or whose ID begins with these 8 digits.
- * They include those whose manifest is damaged, so that no older backup passes for the newest.
- * @throws ShoalError `not_found`; `conflict` if several clusters have had that name.
- */
-export function writtenBy(backups: Backup[], cluster: string): Backup[] {
-  const writers = writersOf(backups)
-  const found = [...writers].filter(([id, name]) => id === cluster || name === cluster)
-  if (found.length === 1) return backups.filter(one => one.cluster_id === found[0]![0])
-  const next = chooseOne(writers)
-  if (found.length === 0)
-    throw new ShoalError('not_found', `the target has no backups of cluster ${cluster}`, { next })
-  throw new ShoalError('conflict', `several clusters have had the name ${cluster}`, { next })
-}
-
-/** Returns the name of each cluster by the start of its ID. It is null if no manifest states it. */
-export function writersOf(backups: Backup[]): Map<string, string | null> {
-  const writers = new Map<string, string | null>()
-  for (const { cluster_id, cluster } of backups)
-    writers.set(cluster_id, cluster ?? writers.get(cluster_id) ?? null)
-  return writers
-}
-
-/** Returns the advice to name one of these clusters. */
-export function chooseOne(writers: Map<string, string | null>): string {
-  const choices = [...writers].map(([id, name]) => (name === null ? id : `${id} (${name})`))
-  return `add --from-cluster with one of ${choices.join(', ')}`
 }
 
 /** Waits until each restore has ended or has failed an attempt. A null `label` hides the progress. */

@@ -9,12 +9,12 @@ import { formatRanges } from '../../cli/format/sites.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { parsePastTime } from '../../cli/parse/past-time.ts'
 import { markSuffix, parseBackupName, suffixFlag } from '../../cli/parse/site-flags.ts'
-import { GroupRestore, groupRollbackError } from '../../clients/restore/group.ts'
 import {
   catchUp,
   followRestores,
   hasSucceeded,
   type RestoreOptions,
+  rowOf,
   startRestores,
   type VolumeRestore,
 } from '../../clients/restore/volumes.ts'
@@ -149,10 +149,12 @@ export default class BackupRestore extends ShoalCommand {
       return this.#report(api, args.backup, started, flags)
     }
     if (flags.group && name === undefined) {
-      const started = await new GroupRestore(api, forEach).start(
-        parseBackupName(args.backup),
-        cluster,
-      )
+      const body = { ...parseBackupName(args.backup), ...forEach, cluster }
+      const restores = await api.call('backup.restore_group', { body })
+      const started = restores.map(one => ({
+        ...rowOf(one),
+        is_joint: flags.rollback || undefined,
+      }))
       return this.#report(api, args.backup, started, flags)
     }
     if (
@@ -283,8 +285,13 @@ export default class BackupRestore extends ShoalCommand {
     )
     const failed = all.filter(one => one.state === 'failed' || one.state === 'incomplete')
     if (failed.length === 0) return
-    const mixed = rollback ? groupRollbackError(all) : null
-    if (mixed) throw mixed
+    if (all.some(one => one.is_joint && one.state === 'running')) {
+      const message = 'the rollback of the group waits, and none of its volumes can be used'
+      throw new ShoalError('io', message, {
+        why: `the restore of ${failed.map(one => one.volume).join(', ')} has failed`,
+        next: `correct the cause, and it continues; or undo it for all: shoal backup cancel ${failed[0]!.volume}`,
+      })
+    }
     throw new ShoalError(
       'io',
       `${failed.length} of ${all.length} volumes were not restored completely`,

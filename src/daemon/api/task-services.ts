@@ -13,7 +13,12 @@ import { RecordedTasks } from '../../services/cluster/tasks/recorded-tasks.ts'
 import { scrubTasks } from '../../services/cluster/tasks/scrub-tasks.ts'
 import { TaskControl } from '../../services/cluster/tasks/task-control.ts'
 import { type TaskView, taskView } from '../../services/cluster/tasks/task-view.ts'
+
 import { Secrets } from '../../services/credentials/secrets.ts'
+
+import { backupTask } from '../../services/protection/backups/backup-task.ts'
+import { restoreTask } from '../../services/protection/backups/restore-task.ts'
+
 import type { ProtectionTasks } from '../../services/protection/tasks.ts'
 import type { TaskKind } from '../../services/tasks/task-kind.ts'
 import { TaskRunner } from '../../services/tasks/task-runner.ts'
@@ -61,6 +66,8 @@ export function taskServices(init: ServicesInit, parts: Parts) {
     peerReplacementTask(parts.replacements),
     importTask(forImports),
     parts.peerTrials.kind,
+    backupTask(init),
+    restoreTask({ cluster, start: wanted => sites.restores.start(wanted) }),
   ] as unknown as TaskKind[]
   const recorded = new RecordedTasks(cluster, kinds)
   const controlled = { ...parts, protection: sites.tasks, recorded }

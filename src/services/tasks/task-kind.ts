@@ -34,7 +34,7 @@ export interface Step<Data> {
   /** Returns the ID of the only peer that can run the step. */
   peer?: (data: Data) => number
   /** Returns what the step still waits for, or undefined if it may run. */
-  waitsFor?: (state: ClusterState, data: Data) => Wait | undefined
+  waitsFor?: (state: ClusterState, data: Data, id: string) => Wait | undefined
   run?: (task: RunningTask<Data>) => Promise<unknown>
   /** Takes back whatever part of `run` has happened. It is repeated until it succeeds. */
   undo?: (task: RunningTask<Data>) => Promise<unknown>

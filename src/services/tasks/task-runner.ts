@@ -98,7 +98,7 @@ export class TaskRunner {
     for (const [id, { record, stop }] of this.#running)
       if (!isSameAttempt(current.get(id), record)) stop.abort()
     for (const id of this.#failures.keys()) if (!current.has(id)) this.#failures.delete(id)
-    let nextMs = own.length > 0 || state.is_leader ? passGapMs.max : Infinity
+    let nextMs = own.length > 0 ? passGapMs.max : Infinity
     for (const task of own) {
       if (wasRunning.has(task.record.id) || waitOf(state, task) || !this.#log) continue
       const leftMs = (this.#failures.get(task.record.id)?.dueMs ?? 0) - clock.monotonicMs()

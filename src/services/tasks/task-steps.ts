@@ -35,7 +35,7 @@ export function waitOf(state: ClusterState, task: Task): Wait | undefined {
   // If that peer has been removed, the step runs elsewhere, and fails.
   if (pinned !== undefined && state.peers.some(one => one.id === pinned) && !isUp(state, pinned))
     return { state: 'blocked', message: `waiting for ${peerName(state, pinned)}, which is down` }
-  return kind.steps[record.step]!.waitsFor?.(state, record.data as never)
+  return kind.steps[record.step]!.waitsFor?.(state, record.data as never, record.id)
 }
 
 /** Returns the writes that follow a step or its undo: the next step, or the end of the task. */

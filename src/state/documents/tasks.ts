@@ -78,6 +78,8 @@ export const taskOutcomes = new Collection<TaskOutcome>('task-outcome')
 export interface NewTask<Data> extends Pick<TaskRecord<Data>, 'kind' | 'title' | 'data' | 'peer'> {
   /** The ID, from `newTaskId`. */
   id: string
+  /** The position of its first step, if the request commits the work of the earlier ones. */
+  step?: number
   /** The prefix to which the caller is limited. */
   prefix?: string | null | undefined
 }
@@ -94,7 +96,7 @@ export function taskName(id: string): string {
 
 /** Returns the write that starts a task. Commit it together with the checks of the request. */
 export function startTask<Data>(state: ClusterState, wanted: NewTask<Data>): DocumentWrite {
-  const { prefix, ...task } = wanted
+  const { prefix, step = 0, ...task } = wanted
   const owner = typeof prefix === 'string' && {
     owner: { prefix, project: projectId(state, prefix) },
   }
@@ -102,7 +104,7 @@ export function startTask<Data>(state: ClusterState, wanted: NewTask<Data>): Doc
     ...task,
     ...owner,
     started_ms: state.time_ms,
-    step: 0,
+    step,
   })
 }
 

@@ -1,5 +1,6 @@
 // Interrupts every kind of task after each of its commits, by a crash of its peer. No client follows a task
 // here, and the first crash comes before the reply that starts it. Each task must finish, or be undone.
+
 import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -10,6 +11,7 @@ import { Site } from '../../helpers/cluster/site.ts'
 import { startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { outcomeOf, type Scenario, scenarios } from '../../helpers/scenarios/tasks.ts'
 import { until } from '../../helpers/until.ts'
+import { simulatedScenarios } from '../../sim/task-scenarios.ts'
 
 const test = suite('interrupted tasks')
 const site = new Site()
@@ -66,7 +68,9 @@ async function crashAfter(scenario: Scenario, commits: number, isWhole: boolean)
 
 test('every kind of task has a scenario', async () => {
   const { services, close } = await startApi()
-  const kinds = new Set(Object.keys(scenarios).map(title => title.split(' ')[0]))
+  const kinds = new Set(
+    Object.keys({ ...scenarios, ...simulatedScenarios }).map(title => title.split(' ')[0]),
+  )
   assert.equal([...kinds].sort(), services.recordedTasks.kindNames().sort())
   await close()
 })

@@ -157,7 +157,7 @@ export class Site extends DemoCluster {
   }
 
   async #finishedBackup(volume: string, target: string): Promise<string> {
-    let last: Reply<'backup.create'> | undefined
+    let last: Reply<'backup.status'>['backups'][number] | undefined
     await until('the backup', async () => {
       last = (await this.api.call('backup.status')).backups.find(
         one => one.volume === volume && one.target === target,

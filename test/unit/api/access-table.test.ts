@@ -105,6 +105,7 @@ const named: Record<string, (v: string) => { query?: string; body?: object; path
     { body: { target, snapshot: 's', members: [{ volume: v, name: 'lab-x' }] } },
     { body: { target, snapshot: 's', members: [{ volume: 'lab-x', name: v }] } },
   ],
+  'backup.restore_group': volume => [{ body: { target, volume } }],
   'backup.restore': v => [
     { body: { target, volume: v, name: 'lab-x' } },
     { body: { target, volume: 'lab-x', name: v } },

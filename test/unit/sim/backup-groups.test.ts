@@ -2,8 +2,6 @@
 // simulator's world.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import type { ApiClient } from '../../../src/api/client.ts'
-import { GroupRestore } from '../../../src/clients/restore/group.ts'
 import { failUploadsOf, hourMs, instants, passHours, setUp } from '../../sim/group-site.ts'
 import { type Site, simulate } from '../../sim/site.ts'
 
@@ -11,13 +9,8 @@ const test = suite('groups of backups')
 
 /** Starts the rollback of the group of `volume`, as the command does. */
 function rollBack({ stage, cluster }: Site, volume: string, snapshot: string | null = null) {
-  const api = { call: (name: never, input: never) => stage.require(cluster, name, input) }
-  const options = { policy: null, encrypt: undefined, skip_damaged: false, suffix: '' }
-  const selector = { target: 'vault', volume, snapshot }
-  return new GroupRestore(api as unknown as ApiClient, { ...options, rollback: true }).start(
-    selector,
-    null,
-  )
+  const body = { target: 'vault', volume, snapshot, rollback: true }
+  return stage.require(cluster, 'backup.restore_group', { body })
 }
 
 /** Returns the volumes that a rollback has changed, once it has ended. */

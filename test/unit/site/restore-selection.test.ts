@@ -8,7 +8,7 @@ import {
   chooseGroup,
   formerMembers,
   laterThanGroup,
-} from '../../../src/clients/restore/selection.ts'
+} from '../../../src/services/protection/backups/restore-choice.ts'
 
 const test = suite('selection of restores')
 

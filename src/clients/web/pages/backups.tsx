@@ -17,7 +17,7 @@ import { orDash, show, showTime } from '../data/text.ts'
  */
 const bucketRefreshMs = 300_000
 
-const jobColumns: Column<Reply<'backup.create'>>[] = [
+const jobColumns: Column<Reply<'backup.status'>['backups'][number]>[] = [
   { header: 'Volume', cell: row => <a href={`#/volumes/${row.volume}`}>{row.volume}</a> },
   {
     header: 'Target',

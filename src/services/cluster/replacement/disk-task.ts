@@ -147,7 +147,12 @@ async function retire({ cluster, disks, seen }: DiskTaskContext, { data }: Task)
 function emptiness(state: ClusterState, data: DiskReplacement): Wait | undefined {
   const old = oldDisk(state, data)
   if (!old || old.id === data.added || old.state === 'in' || old.state === 'out') return undefined
-  return waitFor(`moving the replicas of disk ${old.id}`, countReplicas(state)(old.id).pgs, data)
+  return waitFor(
+    state,
+    `moving the replicas of disk ${old.id}`,
+    countReplicas(state)(old.id).pgs,
+    data,
+  )
 }
 
 async function remove({ cluster, disks }: DiskTaskContext, { data }: Task): Promise<void> {
@@ -161,13 +166,22 @@ async function remove({ cluster, disks }: DiskTaskContext, { data }: Task): Prom
 function completion(state: ClusterState, data: DiskReplacement): Wait | undefined {
   const held = countReplicas(state)(data.old)
   const message = `rebuilding the replicas of disk ${data.old}`
-  if (data.added === data.old) return waitFor(message, held.outOfSync, data)
-  return oldDisk(state, data) && (waitFor(message, held.pgs, data) ?? { message })
+  if (data.added === data.old) return waitFor(state, message, held.outOfSync, data)
+  return oldDisk(state, data) && (waitFor(state, message, held.pgs, data) ?? { message })
 }
 
-function waitFor(message: string, left: number, { replicas }: DiskReplacement): Wait | undefined {
-  const total = Math.max(replicas, left)
-  return left === 0 ? undefined : { message, done: total - left, total, unit: 'items' }
+function waitFor(
+  state: ClusterState,
+  message: string,
+  left: number,
+  data: DiskReplacement,
+): Wait | undefined {
+  if (left === 0) return undefined
+  const total = Math.max(data.replicas, left)
+  const wait: Wait = { message, done: total - left, total, unit: 'items' }
+  const peer = state.peers.find(one => one.id === data.peer)
+  if (peer?.state !== 'down') return wait
+  return { ...wait, state: 'blocked', message: `${message}; ${peer.name} is down` }
 }
 
 function oldDisk({ disks }: ClusterState, { old }: DiskReplacement): DiskRecord | undefined {

@@ -11,11 +11,11 @@ import { type ClusterState, peerName } from '../../../data/state.ts'
 import { type BackupExport, backupExports } from '../../../state/documents/backup-exports.ts'
 import { nbdUri } from '../../volume/nbd-uri.ts'
 import { type Archive, type Chain, linksOf } from '../backups/archive.ts'
-import type { Backups } from '../backups/backups.ts'
 import { DamageLog } from '../backups/damage.ts'
 import { type BackupId, fullName, idOf } from '../backups/layout.ts'
 import { damagedError, describeDamage, refuseWrongContent } from '../backups/restorer.ts'
 import type { BackupSelector } from '../backups/selection.ts'
+import type { StoredBackups } from '../backups/stored-backups.ts'
 import type { Targets } from '../backups/targets.ts'
 import type { SiteContext } from '../jobs/job.ts'
 import { BackupImage } from './image.ts'
@@ -46,13 +46,13 @@ export interface NewBackupExport extends BackupSelector {
 export class BackupExports {
   readonly #context: SiteContext & BackupSockets
   readonly #targets: Targets
-  readonly #backups: Backups
+  readonly #backups: StoredBackups
   readonly #sockets = new Map<string, { socket: BackupSocket; isReady: Promise<void> }>()
   /** Why a read of each export has failed. The loop copies that into its document. */
   readonly #errors = new Map<string, string>()
   #loop: Loop | undefined
 
-  constructor(context: SiteContext & BackupSockets, targets: Targets, backups: Backups) {
+  constructor(context: SiteContext & BackupSockets, targets: Targets, backups: StoredBackups) {
     this.#context = context
     this.#targets = targets
     this.#backups = backups

@@ -45,6 +45,7 @@ import {
 import { explainLostData, shouldReplaceSnapshot } from '../jobs/lost-data.ts'
 import type { Placement } from '../jobs/queues.ts'
 import type { Archive } from './archive.ts'
+import { noteBackedUp } from './backup-task.ts'
 import { type Entry, isConfirmed } from './catalog.ts'
 import {
   checkImage,
@@ -273,7 +274,8 @@ export class BackupWriter {
       await this.#expire(retentionOf(now, current), archive, newest)
     // The backup is complete, and the next one repeats a check that has failed.
     await checkReuse(cluster, archive, { id: job.volume, name: id.volume }).catch(() => undefined)
-    await cluster.change(backupStep(job, { step: 'finish', identity: run.identity }))
+    const finish = backupStep(job, { step: 'finish', identity: run.identity })
+    await cluster.change(latest => [finish, ...noteBackedUp(latest, job)])
   }
 
   /**

@@ -3,15 +3,18 @@
 // Until then, no volume can be used.
 
 import { systemRandom } from '../../../common/random.ts'
-import type { Command } from '../../../data/command.ts'
+import type { CommandOf } from '../../../data/command.ts'
+import { isUpgraded } from '../../../data/level.ts'
+import { startTask } from '../../../state/documents/tasks.ts'
 import type { SiteContext } from '../jobs/job.ts'
-import type { Backups } from './backups.ts'
 import type { Entry } from './catalog.ts'
 import { presentNames } from './group-members.ts'
 import { planInPlace } from './in-place.ts'
 import type { RestoreView } from './job-views.ts'
 import { idOf } from './layout.ts'
 import { Owners } from './owners.ts'
+import { linkRestore, newRestoreTask } from './restore-task.ts'
+import type { Restores } from './restores.ts'
 import { select } from './selection.ts'
 import type { Targets } from './targets.ts'
 
@@ -30,12 +33,12 @@ export interface NewGroupRollback {
 export class GroupRollbacks {
   readonly #context: SiteContext
   readonly #targets: Targets
-  readonly #backups: Backups
+  readonly #restores: Restores
 
-  constructor(context: SiteContext, targets: Targets, backups: Backups) {
+  constructor(context: SiteContext, targets: Targets, restores: Restores) {
     this.#context = context
     this.#targets = targets
-    this.#backups = backups
+    this.#restores = restores
   }
 
   /**
@@ -59,7 +62,7 @@ export class GroupRollbacks {
 
   /**
    * Starts to roll all volumes of a group back to one backup.
-   * @throws ShoalError as `Backups.restore` does.
+   * @throws ShoalError as `Restores.start` does.
    */
   async start({ members, ...common }: NewGroupRollback): Promise<RestoreView[]> {
     const { cluster } = this.#context
@@ -67,11 +70,11 @@ export class GroupRollbacks {
     const archive = await this.#targets.open(target)
     const now = { nowMs: await cluster.nowMs(), random: systemRandom }
     const views: RestoreView[] = []
-    const commands: Command[] = []
+    const commands: CommandOf<'start_restore_in_place'>[] = []
     let savedName: string | undefined
     for (const member of members) {
       const wanted = { ...common, ...member, rollback: true, policy: null }
-      const checked = await this.#backups.restore({ ...wanted, dry_run: true })
+      const checked = await this.#restores.start({ ...wanted, dry_run: true })
       const id = select(
         wanted,
         new Owners(await cluster.state()).readableWith(
@@ -90,8 +93,16 @@ export class GroupRollbacks {
       })
       views.push({ ...checked, snapshot: `${volume.name}@${savedName}` })
     }
-    await cluster.change(commands)
-    return views
+    const pairs = members.map(({ volume, name }): [string, string] => [volume, name])
+    const task = newRestoreTask(pairs, { peer: this.#context.selfId()!, prefix: common.prefix })
+    return cluster.change(state => {
+      if (!isUpgraded(state)) return { writes: commands, reply: () => views }
+      const links = commands.map(({ volume }, member) =>
+        linkRestore(state, volume, { task: task.id, member }),
+      )
+      const writes = [...commands, startTask(state, task), ...links]
+      return { writes, reply: (): RestoreView[] => views.map(one => ({ ...one, task: task.id })) }
+    })
   }
 }
 

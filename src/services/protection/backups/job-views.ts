@@ -30,6 +30,7 @@ import { isSuspended, placementOf } from './backup-writer.ts'
 import { fullName } from './layout.ts'
 import type { Range } from './ranges.ts'
 import { restorePlacement } from './restorer.ts'
+import type { RetentionRules } from './retention.ts'
 
 /** What a schedule keeps. By default it has no tiers, and keeps `defaultKeepMin` backups at any age. */
 export interface Retention {
@@ -85,6 +86,8 @@ export interface RestoreView extends JobView, RestoreDestination {
   missing: { offset: number; length: number }[]
   /** In the reply to its start: what the operator should know about the choice of the backup. */
   warning?: string
+  /** In the reply to its start: the ID of its task. */
+  task?: string
 }
 
 /** The periodic verification of a target. */
@@ -214,4 +217,14 @@ export function verifyJobView(
 /** Returns a time in RFC 3339 format. */
 export function isoTime(ms: number | null): string | null {
   return ms === null ? null : new Date(ms).toISOString()
+}
+
+/** Returns a retention in the form that a schedule stores. */
+export function rulesOf({ every_ms, keep_ms, tiers = [], keep_min }: Retention): RetentionRules {
+  return {
+    every_ms,
+    keep_ms,
+    tiers: tiers.length > 0 ? tiers.map(one => [one.period_ms, one.count]) : null,
+    keep_min: keep_min ?? null,
+  }
 }

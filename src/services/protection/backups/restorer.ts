@@ -38,6 +38,7 @@ import { type BackupId, fullName } from './layout.ts'
 import { inheritLineage } from './lineages.ts'
 import { boundsOf, clip, type Range } from './ranges.ts'
 import { Replay } from './replay.ts'
+import { noteRestored } from './restore-task.ts'
 import type { Targets } from './targets.ts'
 import { digestOf } from './test-restores.ts'
 
@@ -162,7 +163,7 @@ export class Restorer {
       const ends = members.map(({ volume, position, missing }) =>
         restoreStep(volume, { step: 'advance', transfer, position, missing, is_done: true }),
       )
-      await cluster.change(ends)
+      await cluster.change(state => [...ends, ...noteRestored(state, members)])
     })
   }
 
@@ -252,8 +253,10 @@ export class Restorer {
       }
       if (!source.digest && !in_place?.result)
         await inheritLineage(cluster, archive, source, volume)
-      await advance(!source.digest)
-      if (source.digest) await this.#compare({ state, archive, chain, job, target }, attempt)
+      if (!source.digest)
+        return void (await cluster.change(now => [progress(true), ...noteRestored(now, [job])]))
+      await advance(false)
+      await this.#compare({ state, archive, chain, job, target }, attempt)
     })
   }
 

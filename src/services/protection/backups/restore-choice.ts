@@ -1,11 +1,13 @@
 // Chooses the backups that `shoal backup restore --all` and `--group` restore, as pure functions of the list
 // of a target, which is ordered by volume and oldest first.
-import type { Reply } from '../../api/contract.ts'
-import { ShoalError } from '../../common/errors.ts'
-import { displacedBackup } from '../../common/lineage.ts'
+
+import { ShoalError } from '../../../common/errors.ts'
+import { displacedBackup } from '../../../common/lineage.ts'
+import type { VolumeRecord } from '../../../data/state.ts'
+import type { BackupView } from './stored-backups.ts'
 
 /** A row of `shoal backup list`. */
-export type Backup = Reply<'backup.list'>[number]
+export type Backup = BackupView
 
 /** The newest backup under the name of a volume, and why it must not be restored, if so. */
 export interface Choice {
@@ -230,7 +232,9 @@ function latestByVolumeId(backups: readonly Backup[]): Map<string, Backup> {
 }
 
 /** A volume of a saved configuration. */
-export type SavedVolume = Reply<'backup_target.configuration'>['volumes'][number]
+export type SavedVolume = Pick<VolumeRecord, 'name' | 'id'> & {
+  lineage?: string | null | undefined
+}
 
 /**
  * Returns the backup from which each volume of the cluster `writer` is rebuilt, by its name. That is
@@ -305,4 +309,50 @@ export function backupsOfDeleted(
   return [...latestByVolumeId(own).values()].filter(
     one => !ids.has(one.volume_id!) && !continued.has(`${one.volume}/${one.lineage}`),
   )
+}
+
+/**
+ * Returns the backups of a target from which a restore may choose: those of the time `at_ms` or earlier, and
+ * with a `cluster` only its own; see `writtenBy`.
+ * @throws ShoalError `not_found` if there is none.
+ */
+export function candidatesOf(
+  all: Backup[],
+  wanted: { target: string; cluster: string | null; at_ms?: number | undefined },
+): Backup[] {
+  const { target, cluster, at_ms = Infinity } = wanted
+  // The time of a backup whose manifest is damaged is unknown.
+  const backups = all.filter(one => one.taken_at === null || Date.parse(one.taken_at) <= at_ms)
+  if (backups.length > 0) return cluster === null ? backups : writtenBy(backups, cluster)
+  const message = `${target} has no backups${all.length > 0 ? ' of that time' : ''}`
+  throw new ShoalError('not_found', message, { next: 'check its address: shoal backup status' })
+}
+
+/**
+ * Returns the backups of the cluster that has the name `cluster`, or whose ID begins with these 8 digits.
+ * They include those whose manifest is damaged, so that no older backup passes for the newest.
+ * @throws ShoalError `not_found`; `conflict` if several clusters have had that name.
+ */
+export function writtenBy(backups: Backup[], cluster: string): Backup[] {
+  const writers = writersOf(backups)
+  const found = [...writers].filter(([id, name]) => id === cluster || name === cluster)
+  if (found.length === 1) return backups.filter(one => one.cluster_id === found[0]![0])
+  const next = chooseOne(writers)
+  if (found.length === 0)
+    throw new ShoalError('not_found', `the target has no backups of cluster ${cluster}`, { next })
+  throw new ShoalError('conflict', `several clusters have had the name ${cluster}`, { next })
+}
+
+/** Returns the name of each cluster by the start of its ID. It is null if no manifest states it. */
+export function writersOf(backups: Backup[]): Map<string, string | null> {
+  const writers = new Map<string, string | null>()
+  for (const { cluster_id, cluster } of backups)
+    writers.set(cluster_id, cluster ?? writers.get(cluster_id) ?? null)
+  return writers
+}
+
+/** Returns the advice to name one of these clusters. */
+export function chooseOne(writers: Map<string, string | null>): string {
+  const choices = [...writers].map(([id, name]) => (name === null ? id : `${id} (${name})`))
+  return `add --from-cluster with one of ${choices.join(', ')}`
 }

@@ -1,0 +1,268 @@
+// Implements `shoal backup restore` for one volume (docs/operating/restoring.md). It checks the
+// backup and its destination, and records the restore. `Restorer` does the work that follows.
+
+import { ShoalError, toShoalError } from '../../../common/errors.ts'
+import { checkNewVolumeName, isSnapshotName } from '../../../common/names.ts'
+import { systemRandom } from '../../../common/random.ts'
+import type { Command, CommandOf } from '../../../data/command.ts'
+import { writeCommands } from '../../../data/documents.ts'
+import { isUpgraded } from '../../../data/level.ts'
+import type { ClusterState, RestoreSource } from '../../../data/state.ts'
+import { policyName } from '../../../data/state.ts'
+import { isRehearsing } from '../../../state/documents/cluster-restore.ts'
+import { startTask } from '../../../state/documents/tasks.ts'
+import { newKey } from '../../../state/keys.ts'
+import { createVolumes, type VolumeCreation } from '../../volume/settings.ts'
+import { checkSize, choosePolicy, refuseTaken } from '../../volume/volumes.ts'
+import type { SiteContext } from '../jobs/job.ts'
+import { type Chain, linksOf } from './archive.ts'
+import { imageInPool } from './clone-backups.ts'
+import { DamageLog } from './damage.ts'
+import { planInPlace } from './in-place.ts'
+import { destinationOf, type RestoreDestination, type RestoreView } from './job-views.ts'
+import { fullName, idOf, writerOf } from './layout.ts'
+import { refuseOfRenamed } from './owners.ts'
+import { refuseOversized } from './restore-space.ts'
+import { linkRestore, newRestoreTask, type RestoreLink } from './restore-task.ts'
+import { damagedError, describeDamage, refuseWrongContent, restoreStep } from './restorer.ts'
+import type { BackupSelector } from './selection.ts'
+import { labelAndScheduleCommands, restoredSettings, type SavedSettings } from './settings.ts'
+import type { StoredBackups } from './stored-backups.ts'
+import { findTarget } from './targets.ts'
+
+/** A restore to start. */
+export interface NewRestore extends BackupSelector {
+  /** A new volume; an existing one with `rollback`; or a new snapshot of one, as `VOLUME@NAME`. */
+  name: string
+  rollback?: boolean
+  policy: string | null
+  skip_damaged: boolean
+  /** Whether to encrypt the new volume. By default, it is encrypted if the original was. */
+  encrypt?: boolean | undefined
+  /** Whether the new volume gets the settings, labels and schedules of the original. */
+  with_settings?: boolean | undefined
+  dry_run?: boolean
+  /** The place of the restore in the task of its group. By default, it gets a task of its own. */
+  link?: RestoreLink
+}
+
+/** Returns the writes that make the restore of the volume with this ID part of its task. */
+type Linking = (state: ClusterState, volume: number) => Command[]
+
+/** The service that starts restores. */
+export class Restores {
+  readonly #context: SiteContext
+  readonly #stored: StoredBackups
+
+  constructor(context: SiteContext, stored: StoredBackups) {
+    this.#context = context
+    this.#stored = stored
+  }
+
+  /**
+   * Starts a restore. Its volume, whether new or existing, cannot be used until that is complete.
+   * @throws ShoalError `exists`; `would_lose_data` if objects are missing or a test restore has found wrong
+   *   content, unless damage is to be skipped; `no_space`;
+   *   `conflict` if no backup is named, and the newest may be that of an unrelated volume;
+   *   `refused` if the volume is to be encrypted, and the cluster has no key; the errors of `planInPlace`.
+   */
+  async start(wanted: NewRestore): Promise<RestoreView> {
+    const { target, skip_damaged } = wanted
+    const state = await this.#context.cluster.state()
+    const isInPlace = checkDestination(state, wanted)
+    const { archive, id, warning } = await this.#stored.choose(wanted)
+    if (wanted.rollback && wanted.snapshot === null && wanted.name === wanted.volume)
+      refuseOfRenamed(state, wanted, [id])
+    const chain = await archive.chain(id)
+    await new DamageLog(this.#context.cluster, archive).addGaps(id, chain)
+    if (!chain.isComplete && (!skip_damaged || chain.size === 0))
+      throw damagedError(fullName(target, id), describeDamage(chain))
+    if (!skip_damaged) await refuseWrongContent(archive, id, chain)
+    const source = { target, ...idOf(id), skips_damage: skip_damaged }
+    const starter = { peer: this.#context.selfId()!, prefix: wanted.prefix }
+    // A peer of the previous release would not note its success.
+    const needsTask = !wanted.link && !wanted.dry_run && isUpgraded(state)
+    const task = needsTask ? newRestoreTask([[id.volume, wanted.name]], starter) : undefined
+    const link = task ? { task: task.id, member: 0 } : wanted.link
+    const linking: Linking = (now, volume) =>
+      writeCommands(
+        [task ? startTask(now, task) : [], link ? linkRestore(now, volume, link) : []].flat(),
+      )
+    const destination = await (isInPlace
+      ? this.#restoreInPlace(wanted, source, chain, linking)
+      : this.#restoreAsNew(wanted, source, chain, linking))
+    const idle = { missing: [], peer: null, progress: null, error: null }
+    const backup = fullName(target, id)
+    const remarks = { ...(warning && { warning }), ...(task && { task: task.id }) }
+    return { ...destination, backup, state: 'running', ...idle, ...remarks }
+  }
+
+  async #restoreAsNew(
+    { name, policy, encrypt, with_settings, dry_run }: NewRestore,
+    source: RestoreSource,
+    chain: Chain,
+    linking: Linking,
+  ): Promise<RestoreDestination> {
+    const { cluster } = this.#context
+    const state = await cluster.state()
+    if (wasEncrypted(chain) && encrypt === undefined && state.keys.current === null) {
+      throw new ShoalError(
+        'refused',
+        `${source.volume} was encrypted, but this cluster has no key`,
+        {
+          next: 'create one: shoal key create --recovery-file FILE; or, for an unencrypted volume, add --decrypt',
+        },
+      )
+    }
+    // The dry run of a rebuild has not created the policy, and must still report a missing cluster key.
+    const key = await newKey(cluster, encrypt ?? wasEncrypted(chain))
+    const saved = savedSettings(chain, with_settings === true)
+    // Without compression, the volume may not fit where the original did.
+    const essential: SavedSettings = saved.compressed ? { compressed: true } : {}
+    const settings = with_settings ? saved : essential
+    const chosen = choosePolicy(state, policy ?? settings.policy ?? null, name)
+    const isCompressed = saved.compressed === true
+    const block_size = blockSizeOf(chain) ?? 512
+    const volume = {
+      name,
+      size_bytes: checkSize(chain.size, block_size),
+      block_size,
+      policy: chosen.id,
+      ...key,
+    }
+    const start = async (origin?: [number, number]) => {
+      const links = origin ? chain.links : linksOf(chain)
+      await refuseOversized(
+        this.#context,
+        { ...chain, links },
+        { name, policy: chosen.name, isCompressed },
+      )
+      if (dry_run) return
+      await this.#startRestore(
+        { type: 'start_restore', volume, source, origin },
+        settings,
+        linking,
+      ).catch(thrown => {
+        throw with_settings ? withSettingsAdvice(toShoalError(thrown)) : thrown
+      })
+    }
+    // The operator may name a policy because that of the image is unavailable.
+    const image = policy === null ? imageInPool(state, chain) : undefined
+    await start(image && [image.volume.id, image.snapshot.id]).catch(thrown => {
+      // The image may have another key or extent size, or too many ancestors.
+      if (!image || !['invalid', 'limit', 'not_found'].includes(thrown.data?.code)) throw thrown
+      return start()
+    })
+    return destinationOf(name, null)
+  }
+
+  async #restoreInPlace(
+    { name, encrypt, dry_run }: NewRestore,
+    source: RestoreSource,
+    chain: Chain,
+    linking: Linking,
+  ): Promise<RestoreDestination> {
+    const { cluster } = this.#context
+    const needsKey = wasEncrypted(chain) && encrypt !== false
+    const content = { size: chain.size, block_size: blockSizeOf(chain), needsKey }
+    const now = { nowMs: await cluster.nowMs(), random: systemRandom }
+    const state = await cluster.state()
+    const { volume, in_place } = planInPlace(state, name, content, now)
+    const policy = policyName(state, volume.policy)
+    // A thick volume writes into its reservation, which the cluster checks with the first snapshot.
+    if (!volume.is_thick)
+      await refuseOversized(this.#context, chain, {
+        name,
+        policy,
+        isCompressed: volume.is_compressed,
+      })
+    if (!dry_run)
+      await cluster.change(current => {
+        planInPlace(current, name, content, now)
+        const start = {
+          type: 'start_restore_in_place',
+          volume: volume.id,
+          source,
+          in_place,
+        } as const
+        return [start, ...linking(current, volume.id)]
+      })
+    return destinationOf(volume.name, in_place)
+  }
+
+  /**
+   * Creates the volume of a restore with its saved settings, and starts the job. A restore that
+   * cannot get its settings leaves no volume, so that the command can be repeated.
+   */
+  async #startRestore(
+    command: CommandOf<'start_restore'>,
+    saved: SavedSettings,
+    linking: Linking,
+  ): Promise<void> {
+    const { cluster } = this.#context
+    const { volume, source } = command
+    const { name, size_bytes, policy, key } = volume
+    const decide = (state: ClusterState): VolumeCreation => {
+      const target = findTarget(state, source.target)
+      const isRehearsal = isRehearsing(state, source.target, writerOf(source.chain))
+      const restored = {
+        name,
+        isEncrypted: Boolean(key),
+        original: source.volume,
+        target,
+        isRehearsal,
+      }
+      return {
+        command,
+        size_bytes,
+        policy,
+        settings: restoredSettings(saved, restored),
+        completion: id => [
+          ...labelAndScheduleCommands(state, saved, id, restored),
+          ...linking(state, id),
+        ],
+      }
+    }
+    await createVolumes(cluster, decide, id => cluster.change(restoreStep(id, { step: 'cancel' })))
+  }
+}
+
+/** Returns whether a restore is into an existing volume. */
+function checkDestination(state: ClusterState, wanted: NewRestore): boolean {
+  const { name, rollback, policy, encrypt, with_settings } = wanted
+  if (!rollback && !isSnapshotName(name)) {
+    refuseTaken(state, checkNewVolumeName(name))
+    return false
+  }
+  if (policy === null && !encrypt && !with_settings && !(rollback && isSnapshotName(name)))
+    return true
+  throw new ShoalError('usage', 'an existing volume keeps its policy, its key and its settings', {
+    next: 'name either VOLUME with --rollback or VOLUME@SNAPSHOT, without --policy, --encrypt and --with-settings',
+  })
+}
+
+function blockSizeOf({ links }: Chain): number | undefined {
+  return links.findLast(link => link.manifest)?.manifest?.block_size
+}
+
+function wasEncrypted({ links }: Chain): boolean {
+  return links.some(link => link.manifest?.volume_encrypted)
+}
+
+function withSettingsAdvice({ code, message, why, next, data }: ShoalError): ShoalError {
+  const advice = [next, 'if a saved setting is the cause, omit --with-settings'].filter(Boolean)
+  return new ShoalError(code, message, { why, next: advice.join('; '), data })
+}
+
+/**
+ * Returns the settings of a volume that were saved with its backup. If that manifest is damaged,
+ * they come from the newest readable one in the chain.
+ */
+function savedSettings({ links }: Chain, areRequired: boolean): SavedSettings {
+  const manifest = links.findLast(link => link.manifest)?.manifest
+  if (manifest || !areRequired) return manifest?.settings ?? {}
+  throw new ShoalError('not_found', 'the settings of this backup are lost', {
+    why: 'no manifest of its chain can be read',
+    next: 'omit --with-settings',
+  })
+}

@@ -1,0 +1,83 @@
+// One scenario for each kind of task that needs no real disk or image, in the simulated world.
+// test/helpers/scenarios/tasks.ts has the others.
+import * as assert from 'uvu/assert'
+import type { TaskOutcome } from '../../src/state/documents/tasks.ts'
+import { sharesOf } from '../../src/state/exports/shares.ts'
+import { setUp } from './group-site.ts'
+import { job, type Site } from './site.ts'
+import { blockBytes } from './world/storage.ts'
+
+/** Prepares a cluster. It returns the request that starts the task, and the check of its outcome. */
+export type SimulatedScenario = (site: Site) => Promise<{
+  start: () => Promise<unknown>
+  check: (outcome: TaskOutcome) => Promise<void> | void
+}>
+
+function contentOf({ cluster }: Site, name: string): string {
+  const { state, storage } = cluster
+  return String(storage.content(state, state.volumes.find(one => one.name === name)!))
+}
+
+function restoreOfGroup(rollback: boolean): SimulatedScenario {
+  return async site => {
+    const { stage, cluster } = site
+    await setUp(site, 24)
+    await stage.require(cluster, 'named_schedule.remove', { params: { name: 'shop' } })
+    const names = ['data', 'log', 'wal']
+    const contents = names.map(name => contentOf(site, name))
+    stage.writeAll()
+    const suffix = rollback ? '' : '-again'
+    const body = { target: 'vault', volume: 'log', suffix, rollback }
+    return {
+      start: () => stage.call(cluster, 'backup.restore_group', { body }),
+      check: ({ state }) => {
+        assert.equal(
+          [state, ...names.map(name => contentOf(site, name + suffix))],
+          ['done', ...contents],
+        )
+      },
+    }
+  }
+}
+
+/** The scenarios. The kind of task is the first word of each key. */
+export const simulatedScenarios: Record<string, SimulatedScenario> = {
+  'backup of a volume': async site => {
+    await site.setUp(null)
+    return {
+      start: () => site.stage.call(site.cluster, 'backup.create', { body: job }),
+      check: async ({ state, result }) => {
+        const names = (await site.list()).map(one => one.snapshot)
+        assert.equal([state, names], ['done', [result!.snapshot]])
+      },
+    }
+  },
+  'restore of a volume': async site => {
+    await site.setUp(null)
+    await site.stage.require(site.cluster, 'backup.create', { body: job })
+    await site.world.settle()
+    return {
+      start: () =>
+        site.stage.call(site.cluster, 'backup.restore', { body: { ...job, name: 'new' } }),
+      check: ({ state }) =>
+        assert.equal([state, contentOf(site, 'new')], ['done', contentOf(site, 'db')]),
+    }
+  },
+  'restore of a group': restoreOfGroup(false),
+  'restore of a group in place': restoreOfGroup(true),
+  'add_peers to a share': async ({ stage, cluster }) => {
+    const place = { address: '10.0.0.99/24', networks: ['10.0.0.0/24'], size: 512 * blockBytes }
+    const share = { name: 'docs', protocol: 'nfs', peers: ['a1', 'a2'] } as const
+    await stage.require(cluster, 'share.create', {
+      body: { ...share, peers: [...share.peers], ...place },
+    })
+    const body = { add_peers: ['a3'], remove_peers: ['a2'] }
+    return {
+      start: () => stage.call(cluster, 'share.set', { params: { name: 'docs' }, body }),
+      check: ({ state }) => {
+        const peers = sharesOf(cluster.state)[0]!.settings.candidates.map(one => one.peer)
+        assert.equal(peers, state === 'done' ? [1, 3] : [1, 2])
+      },
+    }
+  },
+}
