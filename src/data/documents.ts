@@ -1,4 +1,4 @@
-// Typed records in the cluster state that only control processes read (docs/internals/cluster-state.md). A
+// Typed records that the state machine does not interpret (docs/internals/cluster-state.md). A
 // feature declares a `Collection`, and keeps the rules of its records beside their users. Each write is a
 // compare-and-set.
 

@@ -108,7 +108,6 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'volume.usages': { volumes: [1, 2] },
   'device.stuck': {},
   'device.fail': { volume_id: 5 },
-  'iscsi.take_logins': {},
   'disk.wipe': { disk_id: 3, roots: [[5, 1024]] },
 }
 

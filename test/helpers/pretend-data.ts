@@ -273,7 +273,6 @@ export class PretendData {
       reserved_by: null,
     }),
     'iscsi.clear': () => ({}),
-    'iscsi.take_logins': () => [],
     'iscsi.low_space': () => ({}),
     'disk.remove': () => ({}),
     'volume.attach': params => this.#attachDevice(params),

@@ -23,7 +23,7 @@ export default class HostSet extends ShoalCommand {
     ...certificateFlags,
     restarted: Flags.boolean({
       description:
-        'confirm that the host has no sessions left for the iSCSI exports that it has lost',
+        'confirm that no client on the host still waits for an iSCSI or NBD export that it has lost',
     }),
   }
 

@@ -484,11 +484,6 @@ export type DataMethods = {
    * that reply within a second.
    */
   'iscsi.status': { params: TargetParams; result: TargetStatus }
-  /**
-   * Returns the initiators that have a session on this gateway, and those whose session has ended since
-   * the last call.
-   */
-  'iscsi.take_logins': { params: Empty; result: Array<IscsiLogin> }
   /** Returns the SCSI reservations of an iSCSI target, as this peer has applied them. */
   'iscsi.reservations': { params: TargetParams; result: Reservations }
   /**
@@ -763,16 +758,6 @@ export type IoCounters = {
   volumes: Array<VolumeCounters>
   /** The stores that replied in time. */
   disks: Array<DiskCounters>
-}
-
-/** An initiator that has, or has had, a session for a volume on this gateway. */
-export type IscsiLogin = {
-  /** The ID of the volume. */
-  volume: VolumeId
-  /** The iSCSI name of the initiator. */
-  initiator: string
-  /** Whether it has no session left, and has ended the last one with a logout. */
-  has_logged_out: boolean
 }
 
 /** An initiator that is logged in. */

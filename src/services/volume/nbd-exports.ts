@@ -28,6 +28,7 @@ import { workloadsOf, workloadWrite } from '../../state/exports/workloads.ts'
 import { volumeWithId } from '../../state/lookups.ts'
 import type { Exports } from './exports.ts'
 import { findHost } from './iscsi/hosts.ts'
+import { nbdWriters } from './iscsi/logins.ts'
 import { parseListenAddress } from './iscsi/portals.ts'
 import { accessOf } from './iscsi/targets.ts'
 import { exportUri } from './nbd-uri.ts'
@@ -107,6 +108,9 @@ export class NbdExports {
       request.takeover,
       settings,
     )
+    // The writer of an earlier export has stopped, or waits at an address that leads nowhere.
+    if (volume && !state.exports.some(one => one.id === id))
+      await this.#cluster.change(nbdWriters.edit(`${volume.id}`, () => undefined))
     await markTlsExports(this.#cluster, self!)
     const served = await poll(timeoutMs, pollMs, () => this.#whenServed(request.volume, id))
     if (served) return { ...served, ...(name_reserved && { name_reserved }) }

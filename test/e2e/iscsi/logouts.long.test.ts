@@ -2,11 +2,9 @@
 // reaches the volume again (docs/internals/clients.md, rule C10).
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import type { ClusterState } from '../../../src/data/state.ts'
 import { before } from '../../helpers/before.ts'
 import { openClient, qemuIo } from '../../helpers/clients/qemu-io.ts'
-import { askData } from '../../helpers/cluster/data-socket.ts'
-import { IscsiCluster } from '../../helpers/cluster/iscsi-cluster.ts'
+import { IscsiCluster, initiators } from '../../helpers/cluster/iscsi-cluster.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('iSCSI logouts')
@@ -25,10 +23,6 @@ async function vanish(name: string): Promise<void> {
   await until('the end of the session', async () => {
     const { paths } = await cluster.api().call('iscsi.show', { params: { name } })
     return paths.every(one => one.sessions.length === 0)
-  })
-  await until('the record of the login', async () => {
-    const state = await askData<ClusterState>(cluster.demo.peer('p1').dir, 'state.get')
-    return state.documents.some(one => one.key.startsWith('iscsi-logins/'))
   })
 }
 
@@ -74,6 +68,19 @@ test('a deletion without --force keeps the name from this volume and from others
   assert.is(kept.stdout.trim(), 'released no name')
   await succeed(`export reserved release ${target} --confirm ${target}`)
   await succeed(create)
+})
+
+test('a login is not missed if its gateway crashes at once', async () => {
+  await cluster.export('sudden', 512)
+  const { paths } = await cluster.api().call('iscsi.show', { params: { name: 'sudden' } })
+  const { uri } = paths.find(one => one.peer === 'p3')!
+  const { pid, data_pid } = cluster.demo.peer('p3')
+  const session = await cluster.login(uri, initiators.a)
+  for (const one of [pid, data_pid]) process.kill(one!, 'SIGKILL')
+  session.socket.destroy()
+  await until('the restart', () => cluster.demo.act('start', 'p3').then(() => true))
+  await succeed('export set sudden --remove-host test')
+  assert.match((await shoal('export set sudden --host test')).stderr, 'test has not logged out')
 })
 
 test.run()

@@ -153,9 +153,6 @@ methods! {
     /// Returns the sessions of a volume's iSCSI target or NBD exports with TLS, from all of their peers
     /// that reply within a second.
     "iscsi.status" => GetTargetStatus(TargetParams) -> TargetStatus;
-    /// Returns the initiators that have a session on this gateway, and those whose session has ended since
-    /// the last call.
-    "iscsi.take_logins" => TakeLogins(Empty) -> Vec<IscsiLogin>;
     /// Returns the SCSI reservations of an iSCSI target, as this peer has applied them.
     "iscsi.reservations" => GetReservations(TargetParams) -> Reservations;
     /// Starts the removal of all SCSI reservations and registrations of an iSCSI target. The caller

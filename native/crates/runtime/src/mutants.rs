@@ -14,6 +14,16 @@ pub enum Mutant {
     NewerTicketFenced,
     /// A second process may write while the first has lost its connection (rule C9).
     DisconnectedWriterIgnored,
+    /// A gateway answers a login before the cluster state has it (rule C10).
+    LoginAnsweredUnrecorded,
+    /// A logout deletes the record of a later login on another gateway (rule C10).
+    LogoutDeletesLaterLogin,
+    /// A host whose connection breaks stops being the writer (rule C11).
+    BreakFreesVolume,
+    /// One of several hosts writes before the cluster state names it (rule C11).
+    WriterUnrecorded,
+    /// A waiting host becomes the writer although the previous one has written meanwhile (rule C11).
+    OvertakenWriterWaits,
 }
 
 #[cfg(test)]

@@ -140,6 +140,11 @@ impl ClusterState {
         self.units.get(&volume)
     }
 
+    /// Returns the document with this key.
+    pub fn document(&self, key: &str) -> Option<&crate::Document> {
+        self.documents.get(key)
+    }
+
     /// Returns the cluster keys.
     pub fn keys(&self) -> &ClusterKeys {
         &self.keys

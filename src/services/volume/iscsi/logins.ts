@@ -1,62 +1,19 @@
-// Remembers which initiators have logged in to a volume and not out again (docs/internals/clients.md, rule
-// C10). Such a host may be unreachable, and would send its old writes once it has access again. Each
-// gateway records what it sees, and the services for targets and hosts read the result.
+// Reads which hosts may still hold writes for a volume (docs/internals/clients.md, rules C10 and C11). The
+// data processes record that. The services for targets and hosts check it, and the operator can clear it.
 import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { Collection, writesPerCommandMax } from '../../../data/documents.ts'
-import type { IscsiLogin } from '../../../data/protocol.ts'
 import type { ClusterState, HostAccess, IscsiTarget } from '../../../data/state.ts'
-import { portalOf, targetOf } from '../../../state/exports/iscsi.ts'
-import { volumeWithId } from '../../../state/lookups.ts'
+import { targetOf } from '../../../state/exports/iscsi.ts'
 
-/** The initiators that have not logged out. The key is the volume's ID. */
-const openLogins = new Collection<string[]>('iscsi-logins')
+/** The initiators that have not logged out. The key is `VOLUME_ID/INITIATOR`. */
+const openLogins = new Collection<true>('iscsi-logins')
 
-/** How often a gateway records its logins. */
-export const recordLoginsMs = 500
+/** The host that writes to a volume over NBD with TLS. The key is the volume's ID. */
+export const nbdWriters = new Collection<string>('nbd-writer')
+
 /** How long a request waits for the gateways to record a logout that has just happened. */
-const logoutWaitMs = 6 * recordLoginsMs
-const stateAgeMsMax = 60_000
-
-/** Copies the logins of this peer's gateway into the cluster state. */
-export class LoginRecorder {
-  readonly #cluster: ClusterPort
-  /** What the gateway has reported and the cluster has yet to record, by volume and initiator. */
-  readonly #pending = new Map<string, IscsiLogin>()
-
-  constructor(cluster: ClusterPort) {
-    this.#cluster = cluster
-  }
-
-  /** Runs one pass on the peer `self`. What it fails to record is kept for the next one. */
-  async record(self: number): Promise<void> {
-    const before = await this.#cluster.state(stateAgeMsMax)
-    if (!portalOf(before, self)) return
-    for (const login of await this.#cluster.data.request('iscsi.take_logins', {}))
-      this.#pending.set(`${login.volume} ${login.initiator}`, login)
-    const logins = [...this.#pending.values()]
-    // Most passes find nothing new, and must not cost a round of consensus.
-    let isDone = writesFor(await this.#cluster.state(stateAgeMsMax), logins).length === 0
-    while (!isDone) {
-      const batch = (state: ClusterState) => writesFor(state, logins).slice(0, writesPerCommandMax)
-      isDone = !(await this.#cluster.change(batch))
-    }
-    this.#pending.clear()
-  }
-}
-
-function writesFor(state: ClusterState, logins: IscsiLogin[]) {
-  return [...Map.groupBy(logins, one => one.volume)].flatMap(([volume, changes]) => {
-    const old = openLogins.get(state, `${volume}`) ?? []
-    const news = changes.filter(one => old.includes(one.initiator) === one.has_logged_out)
-    if (news.length === 0 || !volumeWithId(state, volume)) return []
-    const open = new Set(old)
-    for (const { initiator, has_logged_out } of news)
-      if (has_logged_out) open.delete(initiator)
-      else open.add(initiator)
-    return openLogins.write(state, `${volume}`, open.size > 0 ? [...open] : undefined, volume)
-  })
-}
+const logoutWaitMs = 3_000
 
 /** The hosts that have not logged out, as the gateways have recorded them. */
 export class OpenLogins {
@@ -71,9 +28,9 @@ export class OpenLogins {
     let found: string[] = []
     await this.#cluster.until(logoutWaitMs, async () => {
       const state = await this.#cluster.state()
-      const open = openLogins.get(state, `${volume}`) ?? []
+      const isOpen = (initiator: string) => openLogins.get(state, `${volume}/${initiator}`)
       found = state.iscsi.hosts
-        .filter(one => hosts.includes(one.name) && one.initiators.some(name => open.includes(name)))
+        .filter(one => hosts.includes(one.name) && one.initiators.some(isOpen))
         .map(one => one.name)
       return found.length === 0 || undefined
     })
@@ -93,17 +50,24 @@ export class OpenLogins {
     })
   }
 
-  /** Forgets the logins of a host to the volumes that it cannot reach at present. Idempotent. */
+  /**
+   * Forgets the logins of a host to the volumes that it cannot reach at present, and that it is the writer
+   * of any. A peer on which it still writes records that again. Idempotent.
+   */
   async forget(name: string): Promise<void> {
     const batch = (state: ClusterState) => {
       const initiators = state.iscsi.hosts.find(one => one.name === name)?.initiators ?? []
-      const volumes = [...openLogins.all(state).keys()]
-        .map(Number)
-        .filter(volume => !targetOf(state, volume)?.access.some(one => one.host === name))
-      const logouts = volumes.flatMap(volume =>
-        initiators.map(initiator => ({ volume, initiator, has_logged_out: true })),
-      )
-      return writesFor(state, logouts).slice(0, writesPerCommandMax)
+      const isOver = (key: string) => {
+        const [, volume, initiator] = /^(\d+)\/(.*)/.exec(key)!
+        const hasAccess = targetOf(state, Number(volume))?.access.some(one => one.host === name)
+        return initiators.includes(initiator!) && !hasAccess
+      }
+      const logins = [...openLogins.all(state).keys()].filter(isOver)
+      const written = [...nbdWriters.all(state)].filter(([, host]) => host === name)
+      return [
+        ...logins.map(key => openLogins.write(state, key, undefined)),
+        ...written.map(([volume]) => nbdWriters.write(state, volume, undefined)),
+      ].slice(0, writesPerCommandMax)
     }
     while (await this.#cluster.change(batch));
   }

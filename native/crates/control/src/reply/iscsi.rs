@@ -38,17 +38,6 @@ pub struct IscsiSession {
     pub since_ms: u64,
 }
 
-/// An initiator that has, or has had, a session for a volume on this gateway.
-#[derive(Clone, Debug, Serialize, TS)]
-pub struct IscsiLogin {
-    /// The ID of the volume.
-    pub volume: shoal_types::VolumeId,
-    /// The iSCSI name of the initiator.
-    pub initiator: String,
-    /// Whether it has no session left, and has ended the last one with a logout.
-    pub has_logged_out: bool,
-}
-
 /// The SCSI reservations of a volume.
 #[derive(Clone, Debug, Serialize, TS)]
 pub struct Reservations {

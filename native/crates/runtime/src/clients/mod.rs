@@ -4,6 +4,7 @@
 //! the supervisor for its report.
 
 mod files;
+pub mod hosts;
 mod ledger;
 mod processes;
 #[cfg(test)]
@@ -14,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
+use shoal_types::VolumeId;
 use tracing::warn;
 
 use files::TicketFiles;
@@ -115,6 +117,12 @@ impl LocalClients {
     /// if it is not connected at the moment (rule C9).
     pub fn rival_writer(&self, client: Client, exports: &[u64]) -> Option<Process> {
         self.lock().rival_writer(client, exports, |process| !processes::has_exited(process))
+    }
+
+    /// Returns a running process that writes to a volume through one of `exports`.
+    pub fn writer(&self, volume: VolumeId, exports: &[u64]) -> Option<Process> {
+        let no_process = Process { pid: 0, start_ticks: 0 };
+        self.rival_writer(Client { process: no_process, volume, protocol: Protocol::Nbd }, exports)
     }
 
     /// Records that the connection of `pass` writes, and returns its second pass. Only the volume's I/O

@@ -6,7 +6,6 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 
-use shoal_types::VolumeId;
 use shoal_types::rng::SeededRng;
 
 use super::*;

@@ -40,6 +40,8 @@ pub enum Event {
     Resync(ResyncInput),
     Volume(VolumeEvent),
     Export(ExportEvent),
+    /// Asks for a pass of the gateways, after the function that reports the outcome of their proposal.
+    Gateways(Option<Box<dyn FnOnce() + Send>>),
     Device(DeviceEvent),
     Membership(MembershipEvent),
     Recovery(RecoveryEvent),

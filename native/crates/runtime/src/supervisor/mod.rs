@@ -189,6 +189,12 @@ impl Supervisor {
                 self.follow_up(followup);
             }
             Event::Export(event) => volumes::exports::handle(&self.context, event, &self.heads),
+            Event::Gateways(report) => {
+                report.into_iter().for_each(|report| report());
+                if self.startup.is_current() {
+                    self.gateways.reconcile(&self.heads);
+                }
+            }
             Event::Integrity(event) => self.integrity.handle(event, self.disks.stores()),
             Event::Shutdown(event) => self.shutdown.handle(event, &self.heads, &mut self.disks),
             Event::Device(event) => {

@@ -1,4 +1,4 @@
-//! Versioned documents, in which the control processes keep the records that no data process reads
+//! Versioned documents, which hold the records on which no rule of the cluster state depends
 //! (docs/internals/cluster-state.md). Applying a command compares versions and sizes, and never looks into
 //! a body.
 

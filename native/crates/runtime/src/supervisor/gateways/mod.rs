@@ -5,6 +5,7 @@
 
 mod address_watch;
 mod head_spread;
+mod host_records;
 mod portal;
 pub mod requests;
 mod secrets;
@@ -28,11 +29,12 @@ use portal::PortalListener;
 use secrets::Secrets;
 use tls_exports::TlsExports;
 
-use super::Context;
 use super::volumes::{HeadState, Heads};
+use super::{Context, Event};
 use crate::os::clock;
 use crate::threads::io::IoMessage;
 use crate::threads::io::fronts::iscsi::{self, HostEntry, Place, Table, TargetEntry};
+use crate::threads::io::fronts::nbd::tls;
 use crate::threads::io::volumes::PortKey;
 
 /// The interval at which a proposal is repeated for as long as the state calls for it.
@@ -79,6 +81,10 @@ pub struct Gateways {
 
 impl Gateways {
     pub fn new(context: Rc<Context>) -> Self {
+        let events = context.events.clone();
+        let wake = move || events.post(Event::Gateways(None));
+        context.targets.logins.on_wake(wake.clone());
+        context.exports.tls.writers.on_wake(wake);
         Self {
             addresses: AddressWatch::default(),
             portal: PortalListener::default(),
@@ -101,7 +107,11 @@ impl Gateways {
         self.check_addresses();
         let context = self.context.clone();
         let has_leader = context.meta.shared().leader().is_some();
+        let mut records = Vec::new();
         let mut follow = |state: &ClusterState, me| {
+            // An export must know its writer before it is published.
+            records = host_records::plan_writers(&context, state, me);
+            records.extend(host_records::plan_logins(&context, state, has_lease));
             let reports = self.tls_exports.follow(&context, state, me, has_lease, &self.addresses);
             [reports, self.follow(state, me, has_leader, heads)].concat()
         };
@@ -110,6 +120,13 @@ impl Gateways {
             self.tls_exports.withdraw(&context);
             self.withdraw()
         });
+        records.into_iter().for_each(|planned| host_records::propose(&context, planned));
+        if context.targets.logins.lock().take_news() {
+            context.send_to_io_threads(|| IoMessage::Front(iscsi::answer_logins()));
+        }
+        if context.exports.tls.writers.lock().take_waiters() {
+            context.send_to_io_threads(|| IoMessage::Front(tls::check_sessions()));
+        }
         let now_ms = clock::now_ms();
         self.proposed_at_ms.retain(|_, at_ms| now_ms < *at_ms + RETRY_MS);
         for (subject, command) in proposals {

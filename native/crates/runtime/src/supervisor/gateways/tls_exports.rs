@@ -166,7 +166,7 @@ fn grants_of(state: &ClusterState, access: &[HostAccess]) -> BTreeMap<Fingerprin
         let host = state.iscsi().hosts.iter().find(|one| one.name == *host);
         let host = host.expect("a host with access cannot be deleted");
         let networks = host.networks.iter().filter_map(|text| Network::parse(text)).collect();
-        let grant = HostGrant { networks, is_read_only: *read_only };
+        let grant = HostGrant { host: host.name.clone(), networks, is_read_only: *read_only };
         grants.extend(host.certificates().map(|certificate| (certificate.0, grant.clone())));
     }
     grants

@@ -99,7 +99,6 @@ impl Supervisor {
             Request::GenerateKey(_, to) => to.answer(keys::generate(context)),
             Request::SealSecrets(params, to) => to.answer(iscsi::seal(context, &params)),
             Request::GetTargetStatus(of, to) => self.peer_queries.target(of.volume, to, &reporter),
-            Request::TakeLogins(_, to) => to.answer(Ok(context.targets.take_logins())),
             Request::GetReservations(of, to) => to.answer(iscsi::reservations(context, of.volume)),
             Request::ClearReservations(params, to) => self.peer_queries.clear(params.volume, to),
             Request::SetLowSpace(params, to) => to.answer(Ok(self.gateways.set_low_space(params))),

@@ -6,12 +6,13 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use shoal_control::reply::{IscsiLogin, IscsiSession};
+use shoal_control::reply::IscsiSession;
 use shoal_iscsi::{Credentials, Directory, Listing, Lookup};
 use shoal_meta::state::{HostAccess, Network};
 use shoal_scsi::Designator;
 use shoal_types::VolumeId;
 
+use crate::clients::hosts::{Login, Logins, SharedLedger};
 use crate::metrics::Exposition;
 use crate::threads::io::volumes::PortKey;
 
@@ -95,10 +96,8 @@ impl Table {
 pub struct TargetDirectory {
     table: Mutex<Arc<Table>>,
     sessions: Mutex<BTreeMap<u64, (VolumeId, IscsiSession)>>,
-    /// Whether the last session of each initiator that has ended was logged out. The control process
-    /// takes the entries.
-    ended: Mutex<BTreeMap<(VolumeId, String), bool>>,
-    logins: AtomicU64,
+    pub logins: SharedLedger<Logins>,
+    opened: AtomicU64,
     /// The number of connections that this peer has ended, by the label of the reason.
     closed: Mutex<BTreeMap<&'static str, u64>>,
 }
@@ -109,14 +108,26 @@ pub struct ListedSession {
     pub id: u64,
     /// Whether the initiator has asked to end the session.
     pub has_logged_out: bool,
+    /// What the cluster state records about the session, unless it is read-only.
+    login: Option<Login>,
     directory: Arc<TargetDirectory>,
+}
+
+impl ListedSession {
+    /// Returns whether the login may be answered (docs/internals/clients.md, rule C10).
+    pub fn may_answer(&self) -> bool {
+        let logins = &self.directory.logins;
+        self.login.as_ref().is_none_or(|login| logins.lock().may_answer(login, self.id))
+    }
 }
 
 impl Drop for ListedSession {
     fn drop(&mut self) {
-        let mut sessions = lock(&self.directory.sessions);
-        let (volume, session) = sessions.remove(&self.id).expect("a session is listed");
-        lock(&self.directory.ended).insert((volume, session.initiator), self.has_logged_out);
+        lock(&self.directory.sessions).remove(&self.id);
+        if let Some(login) = &self.login {
+            self.directory.logins.lock().end(login, self.has_logged_out);
+            self.directory.logins.wake();
+        }
     }
 }
 
@@ -138,28 +149,22 @@ impl TargetDirectory {
         is_new
     }
 
-    pub fn add_session(self: &Arc<Self>, volume: VolumeId, session: IscsiSession) -> ListedSession {
-        let id = self.logins.fetch_add(1, Ordering::Relaxed) + 1;
+    pub fn add_session(self: &Arc<Self>, grant: &Grant, session: IscsiSession) -> ListedSession {
+        let volume = grant.place.volume;
+        let id = self.opened.fetch_add(1, Ordering::Relaxed) + 1;
+        let login =
+            (!grant.is_read_only).then(|| Login { volume, initiator: session.initiator.clone() });
         lock(&self.sessions).insert(id, (volume, session));
-        ListedSession { id, has_logged_out: false, directory: self.clone() }
+        if let Some(login) = &login {
+            self.logins.lock().begin(login.clone(), id);
+            self.logins.wake();
+        }
+        ListedSession { id, has_logged_out: false, login, directory: self.clone() }
     }
 
     pub fn sessions_of(&self, volume: VolumeId) -> Vec<IscsiSession> {
         let sessions = lock(&self.sessions);
         sessions.values().filter(|(of, _)| *of == volume).map(|(_, one)| one.clone()).collect()
-    }
-
-    /// Returns the initiators that have a session, and those whose session has ended since the last call.
-    pub fn take_logins(&self) -> Vec<IscsiLogin> {
-        let sessions = lock(&self.sessions);
-        let mut all = std::mem::take(&mut *lock(&self.ended));
-        all.extend(sessions.values().map(|(of, one)| ((*of, one.initiator.clone()), false)));
-        let login = |((volume, initiator), has_logged_out)| IscsiLogin {
-            volume,
-            initiator,
-            has_logged_out,
-        };
-        all.into_iter().map(login).collect()
     }
 
     /// Returns where this peer serves the target of a volume, if it does.
@@ -185,7 +190,7 @@ impl TargetDirectory {
             let count = counts.get(&place.volume);
             out.add("shoal_iscsi_sessions", "Sessions of a target.", &labels, count.unwrap_or(&0));
         }
-        let logins = self.logins.load(Ordering::Relaxed);
+        let logins = self.opened.load(Ordering::Relaxed);
         out.add("shoal_iscsi_logins_total", "Logins to targets that succeeded.", "", logins);
         for (reason, count) in lock(&self.closed).iter() {
             let help = "Connections that the gateway ended.";

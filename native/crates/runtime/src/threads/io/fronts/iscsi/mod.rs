@@ -62,6 +62,7 @@ pub(super) fn front_end(parts: &FrontParts) -> Box<dyn FrontEnd> {
         tokens: ClientToken::default(),
         transient: VecDeque::new(),
         sessions: HashMap::new(),
+        unanswered: Vec::new(),
         units: Units::default(),
         touched: Vec::new(),
         log_at_us: 0,
@@ -79,6 +80,13 @@ pub fn set_listener(listener: Option<TcpListener>) -> FrontMessage {
 /// Returns the message that closes the sessions which the directory no longer permits.
 pub fn check_sessions() -> FrontMessage {
     FrontMessage::new(IscsiFront::check_sessions)
+}
+
+/// Returns the message that answers the logins which have been recorded meanwhile.
+pub fn answer_logins() -> FrontMessage {
+    FrontMessage::new(|front: &mut IscsiFront, _| {
+        std::mem::take(&mut front.unanswered).into_iter().for_each(|one| front.answer_login(one));
+    })
 }
 
 /// Returns the message that clears the reservations of a port, if they have this PRgeneration.
@@ -123,6 +131,8 @@ struct IscsiFront {
     transient: VecDeque<(u64, usize)>,
     /// The key of each session's client.
     sessions: HashMap<u64, usize>,
+    /// The sessions whose login waits until the cluster state records it.
+    unanswered: Vec<u64>,
     units: Units,
     /// The clients that the next `flush` must visit.
     touched: Vec<usize>,
@@ -203,13 +213,27 @@ impl IscsiFront {
             source: source.to_string(),
             since_ms: clock::wall_ms(),
         };
-        let listed = self.directory.add_session(grant.place.volume, session);
+        let listed = self.directory.add_session(&grant, session);
         let port = grant.place.port;
         let gateway = self.units.gateway(port).expect("the caller has checked it");
         gateway.open(io.now_us, listed.id, &login.initiator, login.isid, grant.is_read_only);
         self.sessions.insert(listed.id, key);
         self.set_stage(key, Stage::Session { grant, listed }, io);
         self.execute(port, io);
+    }
+
+    /// Answers the login of a session that its gateway has opened, or lets it wait for its record.
+    fn answer_login(&mut self, session: u64) {
+        // The initiator may have given up.
+        let Some(&key) = self.sessions.get(&session) else { return };
+        let Client { socket, stage, .. } = &mut self.clients[key];
+        if matches!(stage, Stage::Session { listed, .. } if listed.may_answer()) {
+            socket.connection.accept();
+            self.touched.push(key);
+        } else {
+            self.unanswered.retain(|other| self.sessions.contains_key(other));
+            self.unanswered.push(session);
+        }
     }
 
     fn move_client(&mut self, key: usize, thread: usize) {
@@ -317,7 +341,7 @@ impl IscsiFront {
             let Some(&key) = key else { continue };
             let connection = &mut self.clients[key].socket.connection;
             match action {
-                Action::Opened { .. } => connection.accept(),
+                Action::Opened { session } => self.answer_login(session),
                 Action::Respond { tag, response, .. } => {
                     connection.complete(tag, client::completion(response));
                 }

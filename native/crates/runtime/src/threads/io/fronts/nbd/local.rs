@@ -101,7 +101,9 @@ impl LocalVisitor {
 
     fn has_rival(&self, target: &ExportTarget) -> bool {
         let ids = &target.ids;
-        !ids.is_shared && self.clients.rival_writer(self.client(target), &ids.all).is_some()
+        let has_host = self.directory.tls.writers.lock().writer_of(target.volume).is_some();
+        let has_process = || self.clients.rival_writer(self.client(target), &ids.all).is_some();
+        !ids.is_shared && (has_host || has_process())
     }
 
     fn check(&self, target: &ExportTarget) -> Result<(), LookupError> {

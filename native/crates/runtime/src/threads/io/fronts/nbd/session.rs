@@ -59,6 +59,14 @@ impl Session {
         }
     }
 
+    /// Returns whether the client has left permanently. A client also sends `NBD_CMD_DISC` after a
+    /// shutdown error, and may then try again, so that case does not count.
+    pub fn has_departed(&self) -> bool {
+        self.nbd.finished() == Some(CloseReason::Disconnected)
+            && !self.is_ending
+            && !self.keeps_tickets
+    }
+
     /// Ends the connection because the export has ended or moved to another peer. Earlier requests are
     /// answered and later ones fail. Without that error, the client would resend them and overwrite
     /// newer data.
@@ -69,13 +77,10 @@ impl Session {
 }
 
 impl Drop for Session {
-    /// Ends the client's ticket if it has left permanently. A client also sends `NBD_CMD_DISC` after a
-    /// shutdown error, and may then try again, so that case does not count.
     fn drop(&mut self) {
-        let has_departed = self.nbd.finished() == Some(CloseReason::Disconnected)
-            && !self.is_ending
-            && !self.keeps_tickets;
-        if has_departed && let Some(access) = self.access.take() {
+        if self.has_departed()
+            && let Some(access) = self.access.take()
+        {
             access.depart();
         }
     }

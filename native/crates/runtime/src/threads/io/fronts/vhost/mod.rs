@@ -489,6 +489,13 @@ impl VhostFront {
         if export.clients_max > 1 {
             return false;
         }
+        let host = self.directory.tls.writers.lock().writer_of(volume).map(str::to_owned);
+        if let Some(host) = host {
+            let message =
+                format!("a vhost-user client was refused, because host {host} has the disk");
+            self.warnings.send("vhost_refused", Some(volume), message);
+            return true;
+        }
         let nbd_writer = || {
             let ids = self.directory.of_volume(volume).filter(|target| !target.ids.is_shared)?.ids;
             let protocol = Protocol::VhostUser;

@@ -15,6 +15,7 @@ use shoal_types::VolumeId;
 use shoal_wire::trust::hosts::Fingerprint;
 use tracing::warn;
 
+use crate::clients::hosts::{SharedLedger, Writers};
 use crate::metrics::Exposition;
 use crate::os::clock;
 use crate::threads::io::fronts::nbd::ExportDirectory;
@@ -25,6 +26,7 @@ const LOG_INTERVAL_MS: u64 = 100;
 /// The access that the host with one TLS certificate has to an export.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostGrant {
+    pub host: String,
     /// The networks from which the host may connect. An empty list admits all sources.
     pub networks: Vec<Network>,
     pub is_read_only: bool,
@@ -83,6 +85,7 @@ pub struct TlsDirectory {
     /// Counts the lease periods for which this peer has been cut off.
     cut_off_periods: AtomicU64,
     activity: Mutex<Activity>,
+    pub writers: SharedLedger<Writers>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -173,6 +176,12 @@ impl Visitor {
         grant.admits(self.source.ip()).then_some(grant.is_read_only)
     }
 
+    /// Returns the name under which the client has access to a volume.
+    pub(super) fn host(&self, volume: VolumeId) -> Option<String> {
+        let table = self.directory.tls.table();
+        Some(table.exports.get(&volume)?.grants.get(&self.certificate)?.host.clone())
+    }
+
     pub(super) fn begin_session(&self, volume: VolumeId) -> ListedSession {
         let session = IscsiSession {
             initiator: format!("sha256:{}", Hex(self.certificate)),
@@ -209,7 +218,7 @@ impl Exports for Visitor {
 
 /// The entry of a session in the directory, which is removed when this is dropped.
 pub(super) struct ListedSession {
-    id: u64,
+    pub id: u64,
     pub volume: VolumeId,
     directory: Arc<ExportDirectory>,
 }

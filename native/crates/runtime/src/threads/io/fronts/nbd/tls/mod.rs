@@ -4,26 +4,29 @@
 
 mod directory;
 mod session;
+mod write_gate;
 
 use std::net::TcpStream;
 use std::os::fd::{BorrowedFd, OwnedFd};
 
 use shoal_engine::client::{ClientError, OpResult};
-use shoal_nbd::{Connection, Limits};
+use shoal_nbd::{Connection, Errno, Limits};
 use shoal_types::VolumeId;
 
 pub use directory::{HostGrant, TlsDirectory, TlsExport, TlsTable};
 use session::TlsSession;
+use write_gate::Decision;
 
 use super::{Nbd, PendingOp, Session};
 use crate::threads::io::fronts::stream::{Event, Protocol, Reaction, Request, StreamFront};
 use crate::threads::io::fronts::{FrontEnd, FrontMessage, FrontParts, VolumeChange};
 use crate::threads::io::volumes::{Completed, PortKey};
+use crate::warnings::Warnings;
 
 type TlsFront = StreamFront<NbdTls>;
 
 pub(in crate::threads::io::fronts) fn front_end(parts: &FrontParts) -> Box<dyn FrontEnd> {
-    Box::new(TlsFront::new(NbdTls(Nbd::new(parts)), parts))
+    Box::new(TlsFront::new(NbdTls(Nbd::new(parts), parts.warnings.clone()), parts))
 }
 
 /// Returns the message that replaces a thread's listening TCP sockets.
@@ -31,12 +34,13 @@ pub fn set_listeners(listeners: Vec<OwnedFd>) -> FrontMessage {
     TlsFront::set_listeners(listeners)
 }
 
-/// Returns the message that closes the sessions which the directory no longer permits, or which stall.
+/// Returns the message that closes the sessions which the directory no longer permits, or which stall, and
+/// that decides the held writes again.
 pub fn check_sessions() -> FrontMessage {
     TlsFront::revisit_clients()
 }
 
-struct NbdTls(Nbd);
+struct NbdTls(Nbd, Warnings);
 
 impl Protocol for NbdTls {
     type Connection = TlsSession;
@@ -62,12 +66,29 @@ impl Protocol for NbdTls {
     fn next_event(&self, session: &mut TlsSession) -> Option<Event<PendingOp>> {
         session.check_access();
         session.check_progress();
-        let event = self.0.next_event(&mut session.plain)?;
-        match event {
-            Event::Opened { port, .. } => session.open(port)?,
-            Event::Request(_) => session.count_request(),
+        loop {
+            let held = session.held.take().map(Event::Request);
+            let request = match held.or_else(|| self.0.next_event(&mut session.plain))? {
+                Event::Opened { port, thread } => {
+                    return session.open(port).map(|()| Event::Opened { port, thread });
+                }
+                Event::Request(request) => request,
+            };
+            let gate = session.gate.as_mut().filter(|_| request.op.is_write());
+            match gate.map_or(Decision::Submit, |gate| gate.decide(&self.0.clients, &self.1)) {
+                Decision::Submit => {
+                    session.count_request();
+                    return Some(Event::Request(request));
+                }
+                Decision::Hold => {
+                    session.held = Some(request);
+                    return None;
+                }
+                Decision::Refuse => {
+                    session.plain.nbd.reply_error(request.pending.tag, Errno::NotPermitted);
+                }
+            }
         }
-        Some(event)
     }
 
     fn on_result(
@@ -93,6 +114,9 @@ impl Protocol for NbdTls {
             matches!(change, VolumeChange::Disconnected { .. } | VolumeChange::Unexported { .. });
         if session.is_floating && has_ended {
             session.hand_over();
+            return Reaction::Close;
+        }
+        if session.held.is_some() && has_ended {
             return Reaction::Close;
         }
         self.0.on_change(&mut session.plain, change)

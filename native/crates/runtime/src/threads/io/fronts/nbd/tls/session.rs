@@ -15,8 +15,9 @@ use shoal_nbd::CloseReason;
 use shoal_wire::trust::hosts::fingerprint;
 
 use super::directory::{ListedSession, Visitor};
-use crate::threads::io::fronts::nbd::{ExportDirectory, Session};
-use crate::threads::io::fronts::stream::Connection;
+use super::write_gate::WriteGate;
+use crate::threads::io::fronts::nbd::{ExportDirectory, PendingOp, Session};
+use crate::threads::io::fronts::stream::{Connection, Request};
 use crate::threads::io::volumes::PortKey;
 
 const RECEIVE_BYTES: usize = 128 << 10;
@@ -40,6 +41,10 @@ pub struct TlsSession {
     visitor: Option<Arc<Visitor>>,
     /// The session's entry in the directory. It is set once the client has selected an export.
     listed: Option<ListedSession>,
+    /// It is set once the client has selected an export that it may write to.
+    pub(super) gate: Option<WriteGate>,
+    /// The write that the gate holds back. The later requests wait behind it.
+    pub(super) held: Option<Request<PendingOp>>,
     /// The version of the directory under which the session's access was last checked.
     checked_version: u64,
     /// Whether the selected export can move to another peer, where its clients continue.
@@ -73,6 +78,8 @@ impl TlsSession {
             tls: None,
             visitor: None,
             listed: None,
+            gate: None,
+            held: None,
             checked_version: 0,
             is_floating: false,
             waiting: 0,
@@ -95,6 +102,15 @@ impl TlsSession {
         let table = self.directory.tls.table();
         let export = self.listed.as_ref().and_then(|listed| table.exports.get(&listed.volume));
         self.is_floating = export.is_some_and(|export| export.is_floating);
+        let can_write = self.plain.nbd.export().is_some_and(|export| !export.read_only);
+        if let Some(listed) = self.listed.as_ref().filter(|_| can_write) {
+            let Some(host) = visitor.host(listed.volume) else {
+                self.fail(("withdrawn", "the host's access has changed".to_owned()));
+                return None;
+            };
+            self.gate =
+                Some(WriteGate::new(self.directory.clone(), listed.volume, host, listed.id));
+        }
         self.verify_access();
         (!self.has_failed).then_some(())
     }
@@ -147,7 +163,7 @@ impl TlsSession {
     fn fail(&mut self, (label, reason): Failure) {
         if !std::mem::replace(&mut self.has_failed, true) {
             self.directory.tls.report(self.source, label, &reason);
-            self.plain.leave();
+            self.leave();
         }
     }
 
@@ -190,7 +206,7 @@ impl TlsSession {
             match tls.reader().fill_buf().map(|plaintext| nbd.feed(plaintext)) {
                 // The client has closed its side.
                 Ok(0) => {
-                    self.plain.leave();
+                    self.leave();
                     return Ok(false);
                 }
                 Ok(taken) => {
@@ -232,6 +248,14 @@ impl TlsSession {
     /// Returns the number of bytes in `output` that have not been sent.
     fn unsent_bytes(&self) -> usize {
         self.output.len() - self.sent_bytes
+    }
+}
+
+impl Drop for TlsSession {
+    fn drop(&mut self) {
+        if let Some(gate) = &mut self.gate {
+            gate.has_departed = self.plain.has_departed();
+        }
     }
 }
 
@@ -311,6 +335,7 @@ unsafe impl Connection for TlsSession {
     }
 
     fn leave(&mut self) {
+        self.held = None;
         self.plain.leave();
     }
 
