@@ -356,6 +356,8 @@ interface Addon {
   peerCredentials(fd: number): { pid: number; uid: number; gid: number }
   /** Removes a volume's device while no daemon is running, and returns the device's path. */
   forceDetach(deviceDir: string, volume: string): string
+  /** Denies a block device to the control groups that were granted exactly that device. */
+  revokeDevice(major: number, minor: number): Promise<void>
   /** Removes all devices of a stopped peer but keeps their attachments, and returns their paths. */
   removeDevices(deviceDir: string): string[]
   /**

@@ -24,7 +24,8 @@ import { servedBy } from '../state/exports/held-names.ts'
 import { findAttachable, withAttachable } from '../state/exports/readers.ts'
 import { refuseIfReceiving } from '../state/exports/transfer-exports.ts'
 import { refuseUnlessOwner } from '../state/exports/workloads.ts'
-import { deviceNumber, removeContainerNodes } from './container-nodes.ts'
+import { deviceNumbers, revokeFromContainers } from './container-nodes.ts'
+import { awaitsOrigin, isCopy } from './copies.ts'
 import type { DeviceLinks } from './links.ts'
 import type { DeviceSchema } from './schemas.ts'
 import { StuckDevices } from './stuck-devices.ts'
@@ -68,6 +69,8 @@ export class Devices {
   readonly #fstab: Fstab
   readonly #selfId: () => number | null
   readonly #loadDriver: DriverLoader
+  /** The copies that udev must not probe yet. */
+  readonly #hidden = new Set<string>()
   #lastLinkChange: Promise<unknown> = Promise.resolve()
 
   constructor(init: DevicesInit) {
@@ -178,14 +181,14 @@ export class Devices {
     if (!served) await this.#refuseUnattached(name).catch(markAbsent)
     const path = served && !hasLostPath(served) ? served.path : null
     const mappings = force && served?.path ? await mappingsOn(served.path) : []
-    const number = path === null ? null : await deviceNumber(path)
+    const numbers = path === null ? [] : await deviceNumbers(path)
     await this.#cluster.data
       .request('volume.detach', { volume: name, force })
       .catch(thrown => rethrowWithHolders(thrown, served?.path))
     this.#cluster.invalidate()
-    await removeContainerNodes(number)
     if (path) await this.#changeLinks(() => this.#links.removeAll(path))
     if (served?.path) await this.staleMappings.remove(served.volume, served.path, mappings)
+    await revokeFromContainers(numbers)
   }
 
   /**
@@ -235,11 +238,11 @@ export class Devices {
       const isRight = linked.some(one => owners.includes(one) && one.volume === link.volume)
       if (owners.length === 0 || isRight) continue
       await this.#links.remove(link.volume, link.device)
-      if (owners.every(hasLostPath)) await removeContainerNodes(await deviceNumber(link.device))
+      if (owners.every(hasLostPath)) await revokeFromContainers(await deviceNumbers(link.device))
     }
-    for (const one of linked) {
+    for (const one of linked.toSorted((a, b) => a.volume_id - b.volume_id)) {
       if (one.path && !(await this.#foreignLink(one.volume, served))) {
-        await this.#setLink(one.volume, one.path)
+        await this.#setLink(one.volume, one.path, served)
       }
     }
   }
@@ -270,15 +273,18 @@ export class Devices {
     return (await deviceExists(device)) ? device : null
   }
 
-  async #setLink(volume: string, device: string): Promise<void> {
+  async #setLink(volume: string, device: string, served: ServedDevice[] = []): Promise<void> {
     const state = await this.#cluster.state().catch(() => null)
     const record =
       state &&
       (volumeNamed(state, volume) ??
         state.readers.find(one => one.name === volume && one.reader === this.#selfId()))
     const attachment = record && attachmentOn(record, this.#selfId())
+    // At boot, a mount by UUID takes the first device that has it, so a copy stays hidden until its origin is there.
+    const isUnseen = this.#hidden.delete(volume) || (await this.#links.read(volume)) !== device
+    if (isUnseen && attachment && awaitsOrigin(state, record, served)) this.#hidden.add(volume)
     const marks = attachment && {
-      noProbe: attachment.no_probe === true,
+      noProbe: attachment.no_probe === true || this.#hidden.has(volume),
       noActivation: !mayActivate(state, record.id),
       isCopy: isCopy(state, record),
     }
@@ -326,11 +332,6 @@ async function rethrowWithHolders(thrown: unknown, device?: string | null): Prom
  */
 function isForDriver({ boot, no_probe }: { boot?: unknown; no_probe?: unknown }): boolean {
   return Boolean(boot || no_probe)
-}
-
-/** Returns whether a volume is a clone. One that has been flattened still has the lineage of its origin. */
-function isCopy(state: ClusterState, { id, parent, lineage }: VolumeRecord): boolean {
-  return parent !== null || state.volumes.some(one => one.lineage === lineage && one.id < id)
 }
 
 function isDevice(served: ServedDevice): boolean {

@@ -8,7 +8,7 @@ import { type Clock, systemClock } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import { DataClient } from '../data/client.ts'
 import { forceDetach } from '../native.ts'
-import { deviceNumber, removeContainerNodes } from './container-nodes.ts'
+import { deviceNumbers, revokeFromContainers } from './container-nodes.ts'
 import { hasLostPath } from './devices.ts'
 import { DeviceLinks } from './links.ts'
 
@@ -24,14 +24,14 @@ export async function detachWithoutDaemon(
   links = new DeviceLinks(linkDir),
   clock: Clock = systemClock,
 ): Promise<void> {
-  const number = await deviceNumber(name.startsWith('/') ? name : links.path(name))
+  const numbers = await deviceNumbers(name.startsWith('/') ? name : links.path(name))
   const data = await connectData(join(run, 'data.sock'), clock)
   const device = data
     ? await detachBy(data, name).finally(() => data.close())
     : forceDetach(join(run, 'devices'), name)
   if (device === null) return
-  await removeContainerNodes(number)
   await links.removeAll(device)
+  await revokeFromContainers(numbers)
 }
 
 /** Detaches all linked devices of that peer. Devices of other peers on this machine are kept. */

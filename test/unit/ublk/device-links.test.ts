@@ -9,10 +9,12 @@ import { sleep } from '../../../src/common/clock.ts'
 import { checkNewVolumeName } from '../../../src/common/names.ts'
 import type { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { ServedDevice } from '../../../src/data/protocol.ts'
+import type { VolumeRecord } from '../../../src/data/state.ts'
 import { Fstab } from '../../../src/filesystems/fstab.ts'
+import { inheritedLineages, lineageOf } from '../../../src/state/documents/backup-records.ts'
 import { Devices } from '../../../src/ublk/devices.ts'
 import { DeviceLinks } from '../../../src/ublk/links.ts'
-import { emptyState } from '../../helpers/fixtures/cluster-fixture.ts'
+import { emptyState, makeVolume } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const links = suite('device links')
 let dir: string
@@ -29,13 +31,16 @@ function device(name: string): string {
 
 type Served = Pick<ServedDevice, 'volume' | 'path' | 'state'> & Partial<ServedDevice>
 
-function devicesThatServe(served: Served[], loadDriver = () => Promise.resolve()): Devices {
-  const answer = served.map(one => ({ kind: 'ublk', reason: null, ...one }))
-  const data = { request: () => Promise.resolve(answer) }
+function devicesThatServe(
+  served: Served[],
+  loadDriver = () => Promise.resolve(),
+  state = emptyState(),
+): Devices {
+  const data = { request: async () => served.map(one => ({ kind: 'ublk', reason: null, ...one })) }
   return new Devices({
     cluster: {
       data,
-      state: async () => emptyState(),
+      state: async () => state,
       invalidate: () => undefined,
     } as unknown as ClusterPort,
     links: new DeviceLinks(dir),
@@ -142,5 +147,31 @@ links('a volume cannot take the name of the link to a partition', () => {
   assert.throws(() => checkNewVolumeName('db-part1'), /invalid volume name/)
   assert.is(checkNewVolumeName('db-parts'), 'db-parts')
 })
+
+links(
+  'at boot, udev sees a restored backup only after its origin, and ranks it lower',
+  async () => {
+    const attachments = [{ peer: 1 }] as VolumeRecord['attachments']
+    const volumes = [makeVolume(1, 'db'), makeVolume(2, 'restored')]
+    const state = { ...emptyState(), volumes: volumes.map(one => ({ ...one, attachments })) }
+    const { key, body } = inheritedLineages.write(state, '2', lineageOf(state, 1))
+    state.documents = [{ key, body: body!, version: 1, volume: 2 }]
+    const origin: Served = { volume_id: 1, volume: 'db', path: null, state: 'starting' }
+    const copy: Served = {
+      volume_id: 2,
+      volume: 'restored',
+      path: device('ublkb0'),
+      state: 'active',
+    }
+    const devices = devicesThatServe([copy, origin], undefined, state)
+    const marked = (mark: string) => readdirSync(join(dir, mark))
+    await devices.syncLinks()
+    await devices.syncLinks()
+    assert.equal([target('restored'), marked('.no-probe')], [copy.path, ['restored']])
+    Object.assign(origin, { path: device('ublkb1'), state: 'active' })
+    await devices.syncLinks()
+    assert.equal([marked('.no-probe'), marked('.copy')], [[], ['restored']])
+  },
+)
 
 links.run()

@@ -84,6 +84,23 @@ nvme_export() {
   uses_nvme
 }
 
+nvme_forms() {
+  step "the kernel's target accepts the longest names, with every allowed character, at an IPv6 address"
+  nqn=nqn.2026-01.Test_x:A-b.$(printf '%0200d' 0)
+  name=9a.b_c-$(printf '%056d' 0)
+  post hosts "{\"name\":\"$name\",\"initiators\":[\"$nqn\"]}"
+  key=$(field nvme_key)
+  create_volume "$name"
+  check ip address add fd00::1/64 dev lo
+  post nvme/exports "{\"volume\":\"$name\",\"hosts\":[\"$name\"],\"peers\":[\"p1=fd00::1\"],\"port\":4430}"
+  subsystem=$(field nqn)
+  nvme_connect() {
+    nvme connect -t tcp -a fd00::1 -s 4430 -n "$subsystem" --hostnqn "$nqn" \
+      --hostid 0a1b2c3d-0000-4000-8000-000000000009 "$@"
+  }
+  uses_nvme --dhchap-secret "$key"
+}
+
 iscsi_export() {
   step "iSCSI admits the host once it has the lines that host create has printed"
   echo "InitiatorName=$iqn" >/etc/iscsi/initiatorname.iscsi
@@ -150,21 +167,47 @@ copies() {
   owns_links origin clone
 }
 
+# run_container NAME RULE: starts a container that may create device files, and use the devices of the rule.
+run_container() {
+  mkdir -p "/run/bundles/$1"
+  cat >"/run/bundles/$1/config.json" <<END
+{"ociVersion": "1.0.2", "root": {"path": "/run/bundles/root"},
+ "process": {"args": ["sleep", "900"], "cwd": "/", "env": ["PATH=/usr/bin"], "user": {"uid": 0, "gid": 0},
+  "capabilities": {"bounding": ["CAP_MKNOD"], "effective": ["CAP_MKNOD"], "permitted": ["CAP_MKNOD"]}},
+ "mounts": [{"destination": "/dev", "type": "tmpfs", "source": "tmpfs"},
+  {"destination": "/proc", "type": "proc", "source": "proc"},
+  {"destination": "/usr", "type": "bind", "source": "/usr", "options": ["bind"]}],
+ "linux": {"namespaces": [{"type": "mount"}], "cgroupsPath": "/$1",
+  "resources": {"devices": [{"allow": false, "access": "rwm"}, {"allow": true, "access": "rwm", $2}]}}}
+END
+  crun run --detach --no-pivot --bundle "/run/bundles/$1" "$1" || die "$1 has not started"
+}
+
+# reads CONTAINER FILE: creates a file for the device $major:$minor in the container, and reads from it.
+reads() { crun exec "$1" sh -c "mknod /dev/$2 b $major $minor && head -c 512 /dev/$2 >/dev/null"; }
+
 container_node() {
-  step "a container loses the device file of a detached volume"
+  step "a container cannot reach the volume that gets the number of its detached one"
+  mount -t cgroup2 cgroup2 /sys/fs/cgroup
+  mkdir -p /run/bundles/root
+  for dir in bin lib lib64; do ln -s usr/$dir /run/bundles/root/$dir; done
   new_volume lent 16 ublk
-  numbers=$(stat -L -c '%Hr %Lr' /dev/shoal/lent)
-  unshare --mount sh -c "mount -t tmpfs none /dev && mknod /dev/lent b $numbers && exec sleep 900" &
-  node=/proc/$!/root/dev/lent
-  eventually test -b "$node"
+  major=$(stat -L -c %Hr /dev/shoal/lent) minor=$(stat -L -c %Lr /dev/shoal/lent)
+  run_container guest "\"type\": \"b\", \"major\": $major, \"minor\": $minor"
+  run_container privileged '"type": "a"'
+  check reads guest lent
   detach lent
-  refused test -e "$node"
+  refused crun exec guest test -e /dev/lent
+  new_volume next 16 ublk
+  check test "$(stat -L -c %Hr:%Lr /dev/shoal/next)" = "$major:$minor"
+  refused reads guest next
+  check reads privileged next
 }
 
 step "a peer with udev"
 start_machine
 failed=
-for trial in nvme_export iscsi_export activation copies container_node; do
+for trial in nvme_export nvme_forms iscsi_export activation copies container_node; do
   $trial &
   wait $! || failed="$failed $trial"
 done

@@ -15,7 +15,7 @@ mod transfer;
 pub use backup_object::{BackupObject, HttpConnections};
 pub use backup_part::{BackupPart, ImageConnection};
 pub use eraser::Eraser;
-use napi::bindgen_prelude::{Error, Result};
+use napi::bindgen_prelude::{Error, Result, spawn_blocking};
 use napi_derive::napi;
 pub use qualify::{Workload, take_census};
 pub use rescue::Rescue;
@@ -118,6 +118,16 @@ pub fn force_detach(device_dir: String, volume: String) -> Result<String> {
 pub fn remove_devices(device_dir: String) -> Result<Vec<String>> {
     let dir = std::path::Path::new(&device_dir);
     devices::remove_devices(dir).map_err(|error| failure(&error))
+}
+
+/// Denies a block device to the control groups that were granted it, on another thread.
+///
+/// # Errors
+/// If a group cannot be changed.
+#[napi]
+pub async fn revoke_device(major: u32, minor: u32) -> Result<()> {
+    let revoked = spawn_blocking(move || devices::cgroup_grants::revoke(major, minor)).await;
+    revoked.map_err(|panic| failure(&panic))?.map_err(|error| failure(&error))
 }
 
 /// Applies a cluster command to a copy of the state; see [`shoal_control::dry_run`].

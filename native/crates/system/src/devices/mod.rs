@@ -3,6 +3,7 @@
 //! helper thread. An I/O thread must never call them, because some return only after their own I/O
 //! to the device has been served.
 
+pub mod cgroup_grants;
 pub mod detached;
 mod error;
 mod force_detach;
