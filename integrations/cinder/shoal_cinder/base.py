@@ -63,6 +63,8 @@ class BaseDriver(driver.VolumeDriver):
         super().__init__(*args, **kwargs)
         self.configuration.append_config_values(OPTIONS)
         self._api = None
+        # The hosts that the previous sweep has found without a use for a volume, by its ID.
+        self._unused = {}
 
     @staticmethod
     def get_driver_options():
@@ -110,6 +112,11 @@ class BaseDriver(driver.VolumeDriver):
             'consistent_group_snapshot_enabled': True,
             **self.PROTOCOL_STATS,
         }
+        # Cinder calls this method periodically, and offers a driver no other timer.
+        try:
+            self._sweep()
+        except ShoalError as error:
+            LOG.warning('Failed to remove the hosts that no longer use their volumes: %s', error)
 
     # Volumes.
 
@@ -377,6 +384,24 @@ class BaseDriver(driver.VolumeDriver):
 
         :raises ShoalError: with the reason `busy` if a host uses it, unless `force` is set.
         """
+
+    @abc.abstractmethod
+    def _sweep(self):
+        """Ends the access that a detach has left behind, such as one of two simultaneous ones."""
+
+    def _check_each(self, has_leftovers, check):
+        """Calls `check` for each volume of this back end that `has_leftovers`.
+
+        It gets the hosts that its previous call has found unused, and returns those that are now.
+        """
+        owner = {'cluster_name': self.cluster_name} if self.cluster_name else {'host': self.host}
+        volumes = objects.VolumeList.get_all(cinder_context.get_admin_context(), filters=owner)
+        earlier, self._unused = self._unused, {}
+        for volume in filter(has_leftovers, volumes):
+            try:
+                self._unused[volume.id] = check(volume, earlier.get(volume.id, set()))
+            except ShoalError as error:
+                LOG.warning('Failed to check the hosts of %s: %s', self._name(volume), error)
 
     @staticmethod
     def _attachments(volume):

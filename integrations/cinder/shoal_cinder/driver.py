@@ -8,9 +8,12 @@ import functools
 import time
 
 from cinder import coordination, exception, interface
+from oslo_log import log
 
 from shoal_cinder.base import CURRENT, BaseDriver, same_as
 from shoal_cinder.client import ShoalError, path_of
+
+LOG = log.getLogger(__name__)
 
 # A device can stay open for a moment after its user has gone.
 RELEASE_ATTEMPTS = 10
@@ -81,6 +84,36 @@ class ShoalDriver(BaseDriver):
             return True
         self._release(found, peer_of(connector), force)
         return False
+
+    def _sweep(self):
+        peer_of = functools.partial(self._peer_of, peers=self._peers())
+        query = {'prefix': self.configuration.shoal_prefix, 'usage': 'false'}
+        held = {found['name']: {one['peer'] for one in found['attachments']}
+                for found in self._api.call('GET', '/v1/volumes', query=query)}
+
+        def has_leftovers(volume):
+            users = {peer_of(one.connector) for one in volume.volume_attachment}
+            return held.get(self._name(volume), set()) - users
+        self._check_each(has_leftovers, functools.partial(self._release_unused, peer_of=peer_of))
+
+    @coordination.synchronized('shoal-{volume.id}')
+    def _release_unused(self, volume, earlier, peer_of):
+        """Releases the peers without an attachment, if the `earlier` sweep found them too.
+
+        Cinder's own connections have no attachment, but they keep the device open, which prevents this.
+        """
+        connectors = [one.connector for one in self._attachments(volume)]
+        if volume.status not in ('available', 'in-use') or not all(connectors):
+            return set()
+        found, peers = self._show(volume), self._peers()
+        # A release fences a peer that is down, which cannot tell whether it has the device open.
+        unused = {one['peer'] for one in found['attachments'] if peers[one['peer']]['state'] != 'down'}
+        unused -= {peer_of(one) for one in connectors}
+        for peer in sorted(unused & earlier):
+            LOG.info('Releasing %s on %s, which no longer uses it', found['name'], peer)
+            path = path_of('volumes', found['name'], 'release')
+            self._api.call_unless_absent('POST', path, {'peer': peer, 'force': False}, same_as(found))
+        return unused
 
     def _disconnect_all(self, found, force):
         for attachment in found['attachments']:

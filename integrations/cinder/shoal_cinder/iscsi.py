@@ -4,9 +4,10 @@ A volume has an export only while it is attached, and that export admits only th
 attachments. An administrator registers the hosts (docs/internals/drivers.md).
 """
 
+import functools
 import os
 
-from cinder import context, coordination, exception, interface, objects
+from cinder import coordination, exception, interface
 from cinder.common import constants
 from oslo_log import log
 from oslo_utils import excutils
@@ -59,11 +60,6 @@ class ShoalISCSIDriver(BaseDriver):
         # Each volume is a target of its own, so os-brick need not serialize its connections.
         'shared_targets': False,
     }
-
-    def __init__(self, *args, **kwargs):
-        super().__init__(*args, **kwargs)
-        # The hosts that the previous sweep has found without a use for a volume, by its ID.
-        self._unused = {}
 
     def check_for_setup_error(self):
         super().check_for_setup_error()
@@ -205,54 +201,42 @@ class ShoalISCSIDriver(BaseDriver):
         self._revoke(found, host)
         return False
 
-    def _update_volume_stats(self):
-        """Cinder calls this periodically, and offers a driver no other timer."""
-        super()._update_volume_stats()
-        try:
-            self._sweep()
-        except ShoalError as error:
-            LOG.warning('Failed to remove the hosts that no longer use their volumes: %s', error)
-
     def _sweep(self):
-        """Ends the access that a detach has left behind, such as one of two simultaneous ones."""
         hosts, admitted = self._hosts(), {}
         for name, host in hosts.items():
             for volume_name in host['volumes']:
                 admitted.setdefault(volume_name, set()).add(name)
-        owner = {'cluster_name': self.cluster_name} if self.cluster_name else {'host': self.host}
-        earlier, self._unused = self._unused, {}
-        for volume in objects.VolumeList.get_all(context.get_admin_context(), filters=owner):
-            names = admitted.get(self._name(volume))
-            if names and names - {host_of(one.connector, hosts) for one in volume.volume_attachment}:
-                try:
-                    self._remove_unused(volume, hosts, earlier.get(volume.id, set()))
-                except ShoalError as error:
-                    LOG.warning('Failed to check the hosts of %s: %s', self._name(volume), error)
+
+        def has_leftovers(volume):
+            users = {host_of(one.connector, hosts) for one in volume.volume_attachment}
+            return admitted.get(self._name(volume), set()) - users
+        self._check_each(has_leftovers, functools.partial(self._remove_unused, hosts=hosts))
 
     @coordination.synchronized('shoal-{volume.id}')
-    def _remove_unused(self, volume, hosts, earlier):
+    def _remove_unused(self, volume, earlier, hosts):
         """Removes the hosts without an attachment or a session, if the `earlier` sweep found them too.
 
         Cinder's own connections have no attachment, and get a session only after a moment.
         """
         connectors = [one.connector for one in self._attachments(volume)]
         if volume.status not in ('available', 'in-use') or not all(connectors):
-            return
+            return set()
         found = self._show(volume)
         target = self._target(found)
         if target is None:
-            return
+            return set()
         attached = [host_of(one, hosts) for one in connectors]
         unclaimed = (admitted_by(target) & hosts.keys()) - set(attached)
         logged_in = unclaimed & {one['host'] for path in target['paths'] for one in path['sessions']}
         # An attachment with a former initiator name belongs to one of the unclaimed hosts.
         machines = {one.get('host') for one in connectors if host_of(one, hosts) is None}
         if len(logged_in) < len(machines):
-            return
-        self._unused[volume.id] = unclaimed - logged_in
-        for host in sorted(self._unused[volume.id] & earlier):
+            return set()
+        unused = unclaimed - logged_in
+        for host in sorted(unused & earlier):
             LOG.info('Removing host %s from %s, which it no longer uses', host, found['name'])
             self._revoke(found, host)
+        return unused
 
     def _revoke(self, found, host):
         """Ends the access of a host, and deletes the export if it admits no other."""

@@ -144,6 +144,21 @@ class Scenario(unittest.TestCase):
             self.assertEqual(remote.read(), 5)
         self.assertEqual(peers_of(volume), [])
 
+    def test_the_sweep_releases_what_two_simultaneous_detaches_have_left(self):
+        volume = create(multiattach=True)
+        with Attachment(volume, 'p2'):
+            disks = [Attachment(volume, 'p1'), Attachment(volume, 'p1')]
+            # Cinder deletes an attachment's row only after the driver has returned.
+            for disk in disks:
+                MANAGER.attachment_delete(CTX, disk.row.id, volume)
+            for disk in disks:
+                volume.finish_detach(disk.row.id)
+            volume.update({'status': 'in-use'})
+            volume.save()
+            for expected in (['p1', 'p2'], ['p2']):
+                MANAGER.driver.get_volume_stats(refresh=True)
+                self.assertEqual(peers_of(volume), expected)
+
     def test_forced_detach_from_all_hosts(self):
         volume = create(multiattach=True)
         for host in ('p1', 'p2'):
