@@ -1,5 +1,7 @@
 // The flags that choose the key of a backup target. The command generates a new key itself and saves it
 // first, so no key is ever in use without a file.
+import { realpath } from 'node:fs/promises'
+import { dirname } from 'node:path'
 import { Flags, type Interfaces } from '@oclif/core'
 import { newAgeIdentity } from '../common/age-identity.ts'
 import { ShoalError, toShoalError } from '../common/errors.ts'
@@ -38,15 +40,19 @@ export function backupKeyAdvice(path: string): string {
  */
 export async function withBackupKey<T>(
   flags: KeyFlags,
-  target: string,
+  target: { name: string; url: string | undefined },
   send: (fields: { key: string | null; encrypt?: boolean }) => Promise<T>,
 ): Promise<T> {
   const { 'key-file': existing, 'new-key-file': path } = flags
   if (existing !== undefined) return send({ key: readFlagFile('--key-file', existing) })
   if (path === undefined) return send({ key: null, ...(flags['no-encrypt'] && { encrypt: false }) })
-  const key = `# The key of the Shoal backup target ${JSON.stringify(target)}. Keep it secret, and keep it safe.\n${newAgeIdentity()}\n`
+  if (target.url?.startsWith('file://'))
+    await refuseKeyInside(target.url.slice('file://'.length), path)
+  const key = `# The key of the Shoal backup target ${JSON.stringify(target.name)}. Keep it secret, and keep it safe.\n${newAgeIdentity()}\n`
   const reuse = `--key-file ${shellQuote(path)}`
-  await createPrivateFile(path, key).catch(({ code, message }: NodeJS.ErrnoException) => {
+  await createPrivateFile(path, key).catch(thrown => {
+    if (thrown instanceof ShoalError) throw thrown
+    const { code, message } = thrown as NodeJS.ErrnoException
     if (code === 'EEXIST') {
       const next = `choose another name, or use the key in that file: ${reuse}`
       throw new ShoalError('exists', `${path} already exists`, { next })
@@ -59,5 +65,16 @@ export async function withBackupKey<T>(
     const { code, message, why, next, data } = toShoalError(thrown)
     const advice = [next, `the new key was saved, so use ${reuse} from now on`].filter(Boolean)
     throw new ShoalError(code, message, { why, next: advice.join('; '), data })
+  })
+}
+
+async function refuseKeyInside(directory: string, path: string): Promise<void> {
+  const [place, parent] = await Promise.all(
+    [directory, dirname(path)].map(one => realpath(one).catch(() => null)),
+  )
+  if (place === null || parent === null || !`${parent}/`.startsWith(`${place}/`)) return
+  throw new ShoalError('usage', `${path} would lie in the target itself`, {
+    why: 'anyone who can read the backups would also have their key',
+    next: 'choose a file outside that directory',
   })
 }

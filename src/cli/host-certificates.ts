@@ -9,6 +9,7 @@ import type { ApiClient } from '../api/client.ts'
 import { ShoalError } from '../common/errors.ts'
 import { readFileBytes } from '../common/os/bounded-input.ts'
 import { listFlag } from './parse/iscsi-flags.ts'
+import { createPrivateFile } from './recovery-file.ts'
 
 /** The flags of `shoal host create` and `shoal host set` that concern NBD with TLS. */
 export const certificateFlags = {
@@ -45,11 +46,15 @@ export async function withCertificates<T>(
   const taken = Object.keys(files).find(name => existsSync(join(dir, name)))
   if (taken)
     throw new ShoalError('exists', `${join(dir, taken)} exists`, { next: 'use a new directory' })
-  attempt(`write to ${dir}`, () => {
-    mkdirSync(dir, { recursive: true })
-    for (const [name, text] of Object.entries(files))
-      writeFileSync(join(dir, name), text, { flag: 'wx', mode: /key/.test(name) ? 0o600 : 0o644 })
+  const { 'client-key.pem': key, ...certificates } = files
+  attempt(`write to ${dir}`, () => mkdirSync(dir, { recursive: true }))
+  await createPrivateFile(join(dir, 'client-key.pem'), key).catch(thrown => {
+    throw fileError(`write to ${dir}`, thrown)
   })
+  for (const [name, text] of Object.entries(certificates))
+    attempt(`write to ${dir}`, () =>
+      writeFileSync(join(dir, name), text, { flag: 'wx', mode: 0o644 }),
+    )
   try {
     const created = fingerprint(new X509Certificate(files['client-cert.pem']))
     return await save({ certificates: [...(given ?? []), created], ...ends })
@@ -84,9 +89,14 @@ function attempt<T>(what: string, act: () => T): T {
   try {
     return act()
   } catch (thrown) {
-    throw new ShoalError('io', `cannot ${what}`, {
-      why: (thrown as Error).message,
-      next: 'check the path and its permissions; a certificate must be in PEM format',
-    })
+    throw fileError(what, thrown)
   }
+}
+
+function fileError(what: string, thrown: unknown): ShoalError {
+  if (thrown instanceof ShoalError) return thrown
+  return new ShoalError('io', `cannot ${what}`, {
+    why: (thrown as Error).message,
+    next: 'check the path and its permissions; a certificate must be in PEM format',
+  })
 }

@@ -45,13 +45,25 @@ export async function setClusterKey(api: ApiClient, path: string, replaces: stri
   })
 }
 
-/** Durably creates a file that only its owner can read. It fails with `EEXIST` rather than overwrite one. */
+/**
+ * Durably creates a file that only its owner can read. It fails with `EEXIST` rather than overwrite one.
+ * @throws ShoalError `refused` if the file system ignores the mode, as FAT and SMB mounts usually do.
+ */
 export async function createPrivateFile(path: string, text: string): Promise<void> {
   const file = await open(path, 'wx', 0o600)
-  await file
-    .writeFile(text)
-    .then(() => file.sync())
-    .finally(() => file.close())
+  try {
+    if (((await file.stat()).mode & 0o077) !== 0) {
+      await rm(path)
+      throw new ShoalError('refused', `other users could read ${path}`, {
+        why: 'its file system does not keep the permissions of a file',
+        next: 'choose a local directory, or mount that file system with umask=077 (FAT) or file_mode=0600 (SMB)',
+      })
+    }
+    await file.writeFile(text)
+    await file.sync()
+  } finally {
+    await file.close()
+  }
   const directory = await open(dirname(resolve(path)), 'r')
   await directory.sync().finally(() => directory.close())
 }
@@ -71,15 +83,14 @@ export async function readRecoveryFile(path: string): Promise<string> {
         next: `chmod 600 ${shellQuote(path)}; if they may have read it, afterwards: shoal key rotate --recovery-file FILE`,
       })
     }
-    return await readTextStream(file.createReadStream(), path, 'small').catch(thrown =>
-      thrown instanceof ShoalError ? Promise.reject(thrown) : fail(thrown),
-    )
+    return await readTextStream(file.createReadStream(), path, 'small').catch(fail)
   } finally {
     await file.close()
   }
 }
 
 function fileError(action: string, path: string, thrown: unknown): ShoalError {
+  if (thrown instanceof ShoalError) return thrown
   const { code, message } = thrown as NodeJS.ErrnoException
   if (code === 'EEXIST') {
     const next = 'choose another name; a recovery file is never overwritten'

@@ -91,7 +91,7 @@ export default class BackupTargetAdd extends ShoalCommand {
         lock_ms: body.lock_ms ?? null,
       },
       create: () =>
-        withBackupKey(flags, name, key =>
+        withBackupKey(flags, { name, url }, key =>
           api.call('backup_target.add', { body: { ...body, ...key } }),
         ),
     })
@@ -106,7 +106,8 @@ export default class BackupTargetAdd extends ShoalCommand {
   }
 
   async #setKey(api: ApiClient, name: string, flags: KeyFlags & { json: boolean }): Promise<void> {
-    const target = await withBackupKey(flags, name, body =>
+    const old = await named(api.call('backup_target.list'), name)
+    const target = await withBackupKey(flags, { name, url: old?.url }, body =>
       api.call('backup_target.set', { params: { name }, body }),
     )
     const { url, earlier } = target
