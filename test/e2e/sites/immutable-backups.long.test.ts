@@ -44,9 +44,9 @@ before(test, async () => {
   Object.assign(process.env, {
     AWS_ROLE_ARN: `arn:minio:iam:::role/${createHash('sha1').update('shoal').digest('base64url')}`,
     AWS_WEB_IDENTITY_TOKEN_FILE: file('token'),
-    AWS_ENDPOINT_URL_STS: minio.endpoint,
+    // Only the proxy leads from this address to the server.
+    AWS_ENDPOINT_URL_STS: 'https://127.0.0.1:1',
     AWS_EC2_METADATA_DISABLED: 'true',
-    NODE_EXTRA_CA_CERTS: minio.caFile!,
   })
   await rig.up()
   await minio.createBucket('plain')
@@ -73,8 +73,8 @@ test('each mistake in the address or the credentials has its own error', async (
   }
 })
 
-test('a virtual-hosted bucket is reached through a proxy, whose password is never shown', async () => {
-  const hosts = new Set<string>()
+/** Starts a proxy that connects every client to the server, and notes the `hosts` that they ask for. */
+async function startProxy(hosts: Set<string>): Promise<string> {
   const proxy = createServer().on('connect', ({ url, headers }, client) => {
     if (headers['proxy-authorization'] !== `Basic ${btoa('user:only-for-the-proxy')}`)
       return void client.end('HTTP/1.1 407 Proxy Authentication Required\r\n\r\n')
@@ -84,7 +84,12 @@ test('a virtual-hosted bucket is reached through a proxy, whose password is neve
   })
   await once(proxy.listen(0, '127.0.0.1').unref(), 'listening')
   proxy.on('connection', socket => socket.unref())
-  const address = `127.0.0.1:${(proxy.address() as AddressInfo).port}`
+  return `127.0.0.1:${(proxy.address() as AddressInfo).port}`
+}
+
+test('a virtual-hosted bucket is reached through a proxy, whose password is never shown', async () => {
+  const hosts = new Set<string>()
+  const address = await startProxy(hosts)
   const place = { endpoint: `https://${minioDomain}:${minio.port}`, virtual_hosted: true }
   const refusal = await failure(addPlain({ ...place, proxy: `http://${address}` }), 'unavailable')
   assert.match(refusal.next!, 'credentials of the proxy')
@@ -97,7 +102,8 @@ test('a virtual-hosted bucket is reached through a proxy, whose password is neve
 })
 
 test('a voter gets its credentials with a web identity, once it has a valid token', async () => {
-  const add = `backup target add role s3://plain/role --endpoint ${minio.endpoint} --peer-credentials --no-encrypt`
+  const route = `${minio.flags} --proxy http://user:only-for-the-proxy@${await startProxy(new Set())}`
+  const add = `backup target add role s3://plain/role ${route} --peer-credentials --no-encrypt`
   writeFileSync(file('token'), 'an invalid token')
   const { code, stderr } = await old.shoal('p1', ...add.split(' '))
   assert.ok(code !== 0 && stderr.includes('cannot get credentials'), stderr)

@@ -115,7 +115,7 @@ export class S3Bucket implements Bucket, ExclusiveBucket {
 
   constructor(place: Place, access: S3Access) {
     this.#place = place
-    this.#credentials = credentialSource(access, place.region)
+    this.#credentials = credentialSource(access, place)
     this.#url = bucketUrl(place, access.is_virtual_hosted ?? false)
     this.#takesUnsignedBodies = this.#url.startsWith('https:')
     const trusted = () =>

@@ -436,11 +436,11 @@ export function parsePlace({ url, endpoint, region, ca }: NewPlace): BackupPlace
   const path = /^file:\/\/(\/.*[^/])\/*$/.exec(url)?.[1]
   if (path) return { type: 'directory', path: normalize(path) }
   const [, bucket, prefix] =
-    /^s3:\/\/([a-zA-Z0-9][\w.-]{1,62})((?:\/\w[\w.-]*)*)\/?$/.exec(url) ?? []
+    /^s3:\/\/([a-zA-Z0-9][\w.-]{1,62})((?:\/\w[\w.@+=,~-]*)*)\/?$/.exec(url) ?? []
   if (!bucket) {
     // The URL is not repeated, because it may contain credentials.
     throw new ShoalError('usage', 'invalid address of a bucket or a directory', {
-      next: 'use s3://BUCKET/PREFIX with a prefix of letters, digits and . _ - /, or file:///DIRECTORY',
+      next: 'use s3://BUCKET/PREFIX with a prefix of letters, digits and . _ - @ + = , ~ /, or file:///DIRECTORY',
     })
   }
   if (
