@@ -6,7 +6,11 @@ import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { checkChannel, deliver } from '../../../src/services/monitoring/alerts/channels.ts'
+import {
+  adviceOn,
+  checkChannel,
+  deliver,
+} from '../../../src/services/monitoring/alerts/channels.ts'
 import {
   webhookFormatOf,
   webhookRequest,
@@ -109,6 +113,15 @@ test('each scheme has its own proxy, whose password is not shown', async () => {
 test('a port that browsers block is reached', async () => {
   await listen(10_080)
   assert.equal(await send('http://127.0.0.1:10080/hook'), [])
+})
+
+test('the advice after a reply does not blame the network', () => {
+  const channel = { kind: 'webhook', url: 'https://chat.example.com/hook' } as const
+  const advice = (status: string) => adviceOn(`the server replied with ${status}`, channel)
+  assert.match(advice('SMTP status 535'), 'the user and the password')
+  assert.match(advice('HTTP status 429'), 'later')
+  assert.match(advice('HTTP status 404'), 'still exists')
+  assert.match(adviceOn('no reply within 20 s', channel), 'can reach https://chat.example.com')
 })
 
 test.run()

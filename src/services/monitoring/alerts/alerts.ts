@@ -14,7 +14,7 @@ import type {
   AlertTargetRecord,
   ClusterState,
 } from '../../../data/state.ts'
-import { checkChannel, describeChannel, describeFailures } from './channels.ts'
+import { adviceOn, checkChannel, describeChannel, describeFailures } from './channels.ts'
 import { messageOf, summarize } from './message.ts'
 import type { AlertTargetSchema } from './schemas.ts'
 import type { SealedUrls } from './sealed-urls.ts'
@@ -129,7 +129,7 @@ export class Alerts {
       : ''
     throw new ShoalError('refused', `peer ${peer} cannot deliver to alert target ${name}`, {
       why: failure,
-      next: `check that this peer can reach ${describeChannel(channel)}; to correct the address, remove the target and add it again${hint}`,
+      next: `${adviceOn(failure, channel)}; to correct the address, remove the target and add it again${hint}`,
     })
   }
 

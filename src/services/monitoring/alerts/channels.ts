@@ -95,6 +95,20 @@ export function describeChannel(channel: AlertChannel): string {
   return channel.kind === 'smtp' ? `${channel.to.join(', ')} via ${server}` : server
 }
 
+/** Returns what to check after a `failure`. A server that has replied can be reached. */
+export function adviceOn(failure: string, channel: AlertChannel): string {
+  const status = / replied with (\w+ status \d+)/.exec(failure)?.[1]
+  if (status === undefined) return `check that this peer can reach ${describeChannel(channel)}`
+  // These are the replies to a login of RFC 4954, section 6.
+  if (/^SMTP status (504|530|534|535|538)$/.test(status))
+    return 'check the user and the password, and that the server allows this account to log in with a password'
+  if (/^(HTTP status (429|5)|SMTP status 4)/.test(status))
+    return 'the server is busy or failing, so repeat the test later'
+  return channel.kind === 'smtp'
+    ? 'check that the server accepts this sender and these recipients'
+    : 'check that the webhook still exists, and that its URL is complete'
+}
+
 /** Returns the cause to record for a target, or null without `failures`. */
 export function describeFailures(failures: readonly DeliveryFailure[]): string | null {
   const causes = [...Map.groupBy(failures, one => one.why)].map(([why, all]) => {
