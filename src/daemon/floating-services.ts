@@ -10,7 +10,9 @@ import type { ClusterPort } from '../data/cluster-port.ts'
 import { Mounter } from '../drivers/mount/mounter.ts'
 import { ServiceAgent, serviceLoop } from '../services/failover/agent.ts'
 import { Coordinator } from '../services/failover/coordinator.ts'
+import { connectionsOf } from '../services/failover/operations/lifecycle.ts'
 import { holdTimeMs } from '../services/failover/plan.ts'
+import { SourcePortWatch, sourcePortCheckMs } from '../services/failover/source-ports.ts'
 import type { Exports } from '../services/volume/exports.ts'
 import type { Devices } from '../ublk/devices.ts'
 import type { PeerState } from './peer-state.ts'
@@ -48,13 +50,19 @@ export function startFloatingServices(init: FloatingServicesInit): () => Promise
   const coordinator = new Coordinator({ cluster, clock, log, holdMs, isSilent })
   const assign = async () => peer.peerId !== null && coordinator.pass()
   const loop = serviceLoop(init.loops, 'assign the services', holdMs / 20, assign)
+  const ports = new SourcePortWatch(cluster, share => connectionsOf(share, peer.peerId))
+  const checkPorts = async () =>
+    peer.peerId !== null && ports.check(peer.peerId, clock.monotonicMs())
+  const portLoop = serviceLoop(init.loops, 'watch the source ports', sourcePortCheckMs, checkPorts)
   const unsubscribe = peer.onChange(() => {
     agent.wake()
     loop.wake()
+    portLoop.wake()
   })
   return async () => {
     await agent.stop(handOverMs)
     unsubscribe()
     loop.stop()
+    portLoop.stop()
   }
 }

@@ -12,6 +12,7 @@ import { turns } from '../data/transaction.ts'
 import { settleRecoveries } from '../services/failover/recovery.ts'
 import { keepActivations } from '../state/documents/activations.ts'
 import { keepsDeleted, projects } from '../state/documents/projects.ts'
+import { wipeEarlierBlocks } from '../state/documents/wipes.ts'
 import { renewHolds } from '../state/exports/held-names.ts'
 import { convertShares } from '../state/exports/old-shares.ts'
 import { closeSchedules } from '../state/schedules/tenant-volumes.ts'
@@ -33,6 +34,7 @@ const upgradeSteps: readonly UpgradeStep[] = [
   convertShares,
   renewHolds,
   keepActivations,
+  wipeEarlierBlocks,
   closeSchedules,
   settleRecoveries,
   deleteGuards,

@@ -20,6 +20,7 @@ import { isShare } from '../../state/exports/workloads.ts'
 import { isTrusted } from '../../state/grants.ts'
 import { reservedVolumes } from '../../state/sites.ts'
 import type { HealthSource } from '../cluster/health-source.ts'
+import { hasOpenPorts } from './source-ports.ts'
 
 /** The findings about shares, NVMe exports and services. */
 export const serviceHealth: HealthSource = ({ state }) => serviceFindings(state)
@@ -77,16 +78,14 @@ function encryptionFinding(state: ClusterState, service: Service): Finding | und
   }
 }
 
-/** Notes an NFS share of an earlier release. Requiring the ports by itself would lock out macOS, and NAT. */
+/** Notes an NFS share of an earlier release. `SourcePortWatch` closes it if no client needs the ports. */
 function portFinding(state: ClusterState, service: Service): Finding | undefined {
-  if (!isShare(service)) return undefined
-  const { kind, share } = service.settings.protocol
-  if (kind !== 'nfs' || share.privileged_ports || share.is_any_port_chosen) return undefined
+  if (!isShare(service) || !hasOpenPorts(service)) return undefined
   const name = serviceName(state, service)
   return {
     health: 'ok',
     code: 'share_any_port',
-    message: `share ${name} is from an earlier release, and accepts unprivileged users of its clients as any user`,
+    message: `share ${name} is from an earlier release, and accepts unprivileged users of its clients as any user, until no client has needed that for 8 days`,
     next: `shoal share set ${name} --privileged-ports; or keep that with --no-privileged-ports`,
   }
 }

@@ -1,7 +1,8 @@
 // Which volumes still have old blocks on the disks, after they have got a new key
 // (docs/internals/encryption.md, rule K9). `DiskWiper` does the work on each peer.
 
-import { Collection } from '../../data/documents.ts'
+import type { Command } from '../../data/command.ts'
+import { Collection, writeCommands, writesPerCommandMax } from '../../data/documents.ts'
 import { type ClusterState, hasData, type VolumeRecord } from '../../data/state.ts'
 import type { Write } from '../../data/transaction.ts'
 import { volumeWithId } from '../lookups.ts'
@@ -58,6 +59,19 @@ export function orderWipe(
   return wipe && wipe.state !== 'done'
     ? [wipes.write(state, `${id}`, { ...wipe, state: wanted }, id)]
     : []
+}
+
+/**
+ * Makes a wipe due for each volume that an earlier release may have encrypted. That release did not record
+ * whether a volume was ever unencrypted. All of these wipes share one pass over the disks.
+ */
+export function wipeEarlierBlocks(state: ClusterState): Command[] {
+  const hasKey = (volume: VolumeRecord) => keyIdOf(volume) !== null || volume.rekey !== null
+  const writes = state.volumes
+    .filter(one => hasKey(one) && hasData(one) && !wipes.get(state, `${one.id}`))
+    .slice(0, writesPerCommandMax)
+    .map(({ id }) => wipes.write(state, `${id}`, { key: null, state: 'done' }, id))
+  return writeCommands(writes)
 }
 
 function keyIdOf({ encryption }: VolumeRecord): string | null {

@@ -8,6 +8,7 @@ import { assignCommand, isApplied, reportCommand } from '../../../src/services/f
 import { serviceFindings } from '../../../src/services/failover/health.ts'
 import { possibleCandidates } from '../../../src/services/failover/operations/lifecycle.ts'
 import { requireWellFormed } from '../../../src/services/failover/servers/file-server.ts'
+import { quietMs, SourcePortWatch } from '../../../src/services/failover/source-ports.ts'
 import {
   type ShareOptions,
   sharesOf,
@@ -71,6 +72,27 @@ test('the status names an older NFS share with any source port, until the operat
     assert.is(await notices(), 1)
     await set({ privileged_ports: false })
     assert.is(await notices(), 0)
+  } finally {
+    await close()
+  }
+})
+
+test('an older NFS share requires privileged ports once no client has used another for a while', async () => {
+  const { cluster, service, close } = await startShare([2, 3])
+  let clients = ['10.0.0.7:800', '[fd00::7]:50000']
+  const watch = new SourcePortWatch(cluster, async () => clients)
+  const isClosedAt = async (nowMs: number) => {
+    await watch.check(2, nowMs)
+    return (await service()).settings.protocol.share.privileged_ports
+  }
+  try {
+    const old = structuredClone(await service())
+    old.settings.protocol.share.privileged_ports = false
+    delete old.settings.protocol.share.is_any_port_chosen
+    await cluster.change(writeCommands([workloadWrite(await cluster.state(), old, old)]))
+    assert.equal([await isClosedAt(0), await isClosedAt(quietMs)], [false, false])
+    clients = clients.slice(0, 1)
+    assert.equal([await isClosedAt(2 * quietMs - 1), await isClosedAt(2 * quietMs)], [false, true])
   } finally {
     await close()
   }

@@ -6,6 +6,7 @@ import type { Command } from '../../../src/data/command.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { accessFindings } from '../../../src/services/volume/health/access-findings.ts'
 import { keepActivations, mayActivate } from '../../../src/state/documents/activations.ts'
+import { orderWipe, wipeEarlierBlocks, wipingVolumes } from '../../../src/state/documents/wipes.ts'
 import { renewHolds } from '../../../src/state/exports/held-names.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -98,6 +99,22 @@ test('the upgrade lets a host keep activating what it has attached', async () =>
   await fixture.cluster.change({ type: 'attach', volume: 1, peer: 1, ...device })
   const state = await upgrade(keepActivations)
   assert.equal([mayActivate(state, 1), mayActivate(state, 2)], [true, false])
+})
+
+test('the upgrade overwrites the old blocks of encrypted volumes, and the status notes a cancellation', async () => {
+  const key = { id: '01'.repeat(8), wrapper: '02'.repeat(8), sealed: '03'.repeat(92) }
+  await fixture.mutate(state => {
+    state.volumes[0]!.encryption = { kind: 'encrypted', key }
+  })
+  const state = await upgrade(wipeEarlierBlocks)
+  assert.equal(
+    wipingVolumes(state).map(one => one.name),
+    ['old'],
+  )
+  await fixture.cluster.change(now => orderWipe(now, 1, 'cancelled'))
+  const { code, next } = (await findings())[0]!
+  assert.is(code, 'old_blocks_remain')
+  assert.match(next!, 'shoal volume set old --encrypt')
 })
 
 test.run()

@@ -2,6 +2,7 @@
 // automatically could lock their clients out, so each finding names the command that does.
 import type { Finding } from '../../../common/finding.ts'
 import { type ClusterState, peerName } from '../../../data/state.ts'
+import { wipeOf, wipes } from '../../../state/documents/wipes.ts'
 import { declinedSecrets, isOpenHost } from '../../../state/exports/open-hosts.ts'
 import {
   exportedName,
@@ -17,7 +18,9 @@ const namedMax = 20
 
 /** Returns at most one finding of each code. Its command is for the first object that it names. */
 export function accessFindings(state: ClusterState): Finding[] {
-  return [...commonSocketFinding(state), ...openHostFinding(state), ...multipathFinding(state)]
+  return [commonSocketFinding, openHostFinding, multipathFinding, oldBlocksFinding].flatMap(find =>
+    find(state),
+  )
 }
 
 function commonSocketFinding(state: ClusterState): Finding[] {
@@ -68,6 +71,22 @@ function multipathFinding(state: ClusterState): Finding[] {
     ]
   }
   return []
+}
+
+function oldBlocksFinding(state: ClusterState): Finding[] {
+  const names = [...wipes.all(state).keys()]
+    .flatMap(id => volumeWithId(state, Number(id)) ?? [])
+    .filter(one => one.recycled === null && wipeOf(state, one)?.state === 'cancelled')
+    .map(one => one.name)
+  if (names.length === 0) return []
+  return [
+    {
+      health: 'ok',
+      code: 'old_blocks_remain',
+      message: `the disks may still have unencrypted blocks of ${listed(names)}, or blocks under a former key`,
+      next: `for each, overwrite them: shoal volume set ${names[0]} --encrypt`,
+    },
+  ]
 }
 
 function listed(names: string[]): string {
