@@ -46,8 +46,8 @@ export const configKeys = {
     kind: 'text',
     default: 'shoal-export',
     doc:
-      'Group that may access the sockets of NBD and vhost-user exports, but neither the API nor ' +
-      'the common NBD socket. If the group does not exist, api.group is used.',
+      'Group whose only member may open the sockets of new NBD and vhost-user exports, but neither ' +
+      'the API nor the common NBD socket. If it has several, name the user of each export with --user.',
   },
   'api.remote': {
     kind: 'flag',

@@ -238,6 +238,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'upgrading.md#what-remains-from-earlier-releases',
     'An NBD export dates from release 2.0 or earlier, and is on the socket that it shares with the others of that age. Stop its client, and delete and create the export.',
   ],
+  export_group_socket: [
+    'warning',
+    'upgrading.md#what-remains-from-earlier-releases',
+    'The socket of an export from release 2.0 admits the whole group `shoal-export`, which has several members. Repeat `shoal export create` with `--user`.',
+  ],
   file_system_stopped: [
     'error',
     'volumes.md#when-a-file-system-stops',
@@ -385,6 +390,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'error',
     'maintenance.md#reuse-a-removed-peer',
     'This peer was removed from the cluster. Stop it, or let it leave and join again. Do not recover the cluster.',
+  ],
+  old_blocks_remain: [
+    'notice',
+    'encryption.md#encrypt-an-existing-volume',
+    'A volume is encrypted, but the overwriting of its old blocks was cancelled. Repeat `shoal volume set --encrypt`.',
   ],
   only_log_lost: [
     'error',

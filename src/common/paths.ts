@@ -30,6 +30,8 @@ export interface PeerPaths {
   backupSocketDir: string
   /** The directory of the sockets of vhost-user exports. */
   vhostSocketDir: string
+  /** The file that names the user of each socket in those directories. */
+  socketUsers: string
   deviceDir: string
   /**
    * The directory of the grants, which name the files that the data process may create or overwrite
@@ -83,6 +85,7 @@ export function peerPaths(dir: string): PeerPaths {
     nbdSocketDir: join(run, 'nbd.d'),
     backupSocketDir: join(run, 'backup.d'),
     vhostSocketDir: join(run, 'vhost.d'),
+    socketUsers: join(dir, 'socket-users.json'),
     deviceDir: join(run, 'devices'),
     grantDir: join(run, 'disk-grants'),
     identity: join(dir, 'identity.key'),

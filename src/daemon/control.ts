@@ -15,6 +15,7 @@ import { ShoalError } from '../common/errors.ts'
 import type { Log } from '../common/log.ts'
 import type { Loop, Loops } from '../common/loop.ts'
 import type { MachineFinding } from '../common/machine-finding.ts'
+import { findGroup, setAccess } from '../common/os/accounts.ts'
 import { makeDir } from '../common/os/make-dir.ts'
 import { writePidFile } from '../common/os/process-identity.ts'
 import type { PeerPaths } from '../common/paths.ts'
@@ -35,7 +36,6 @@ import { flushAll, isSystemStopping, unmountAll } from '../ublk/unmount.ts'
 import { admission } from './admission.ts'
 import { listen } from './api/listener.ts'
 import { buildServices } from './api/services.ts'
-import { findGroup, setAccess } from './api/socket-access.ts'
 import { ChangeNotices } from './change-notices.ts'
 import { watchClients } from './client-watch.ts'
 import { dumpCluster } from './cluster-dump.ts'
@@ -169,7 +169,8 @@ export class Control {
     const cluster = new ClusterPort(link, { clock, random, admission })
     const notices: ChangeNotices = new ChangeNotices(loops, cluster, this.peer)
     const watches = [new StoppedMounts(cluster), new ConnectionWatch(cluster, this.peer)]
-    const machineFindings = () => [this.#machine, ...watches].flatMap(one => one?.findings() ?? [])
+    const machineFindings = (): MachineFinding[] =>
+      [this.#machine, services.exports, ...watches].flatMap(one => one?.findings() ?? [])
     const services: Services = buildServices({
       dumpCluster: () => dumpCluster(this.#apiSocket),
       restoreCluster: (...args) => restoreCluster(this.#apiSocket, ...args),

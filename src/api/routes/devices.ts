@@ -91,6 +91,14 @@ export const deviceRoutes = {
         kind: Default(Type.Enum(['nbd', 'vhost-user']), 'nbd'),
         ...attachFields,
         reuse_name: ReuseName,
+        user: Type.Optional(
+          Type.String({
+            minLength: 1,
+            maxLength: 256,
+            description:
+              'the local user, by name or ID, that may open the socket; default: the only member of export.group',
+          }),
+        ),
       }),
       reply: ExportSchema,
     },

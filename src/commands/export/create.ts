@@ -93,6 +93,12 @@ export default class ExportCreate extends ShoalCommand {
       description:
         'use the name although the clients of an earlier export may still reconnect to it',
     }),
+    user: Flags.string({
+      description:
+        'local user that may open the socket (default: the only member of the group shoal-export)',
+      helpValue: 'NAME',
+      exclusive: ['iscsi', 'nvme', 'listen', 'from'],
+    }),
     nbd: Flags.boolean({ description: 'export over NBD (the default)' }),
     'vhost-user': Flags.boolean({
       description: 'export as a vhost-user-blk device, for one virtual machine on this peer',
@@ -170,6 +176,7 @@ export default class ExportCreate extends ShoalCommand {
         takeover: flags.takeover === true,
         handover_from: flags['handover-from'],
         transient: flags.transient,
+        user: flags.user,
         reuse_name,
       },
     })
@@ -231,6 +238,7 @@ const flagsOfVolumes = [
   'takeover',
   'handover-from',
   'transient',
+  'user',
 ]
 
 function refuseForBackup(flags: Record<string, unknown>, peers: string[]): void {

@@ -5,9 +5,9 @@ import { createConnection } from 'node:net'
 import { dirname } from 'node:path'
 import type { FastifyInstance } from 'fastify'
 import { ShoalError } from '../../common/errors.ts'
+import { setAccess } from '../../common/os/accounts.ts'
 import { makeDir } from '../../common/os/make-dir.ts'
 import { socketPathBytesMax } from '../../common/paths.ts'
-import { setAccess } from './socket-access.ts'
 
 const ownerOnlyUmask = 0o077
 

@@ -1,8 +1,6 @@
 // Constructs the services that the API routes call, and connects them to the data process and to
 // gossip.
 
-import { chmodSync } from 'node:fs'
-import { dirname } from 'node:path'
 import { Releases } from '../../api/releases.ts'
 import type { EventQuery, Services } from '../../api/services.ts'
 import type { Clock } from '../../common/clock.ts'
@@ -82,6 +80,7 @@ import { awaitFences } from '../../services/volume/sharing.ts'
 import { shrinkVolume } from '../../services/volume/shrink.ts'
 import { Freezer } from '../../services/volume/snapshots/freezer.ts'
 import { Snapshots } from '../../services/volume/snapshots/snapshots.ts'
+import { SocketUsers } from '../../services/volume/socket-users.ts'
 import { type ReadFreeSpace, SpaceLimiter } from '../../services/volume/space/limits.ts'
 import { ProjectMeter } from '../../services/volume/space/project-meter.ts'
 import { SpaceWatch } from '../../services/volume/space/watch.ts'
@@ -102,7 +101,6 @@ import { apiListen, apiNames } from '../self.ts'
 import { LocalUsers } from './local-users.ts'
 import { controlMetrics } from './metrics.ts'
 import { type Connect, dialPartner } from './partner-client.ts'
-import { findGroup, setAccess } from './socket-access.ts'
 import { readStatus, type StatusInit } from './status.ts'
 import { taskServices } from './task-services.ts'
 import { topologyMap } from './topology-map.ts'
@@ -273,24 +271,12 @@ function transferServices(
     tieBreakFile: paths.tieBreakFile,
     reserve: paths.reserve,
     backupSocketDir: paths.backupSocketDir,
-    shareSocket: socketSharer(init.config),
+    shareSocket: (path: string) =>
+      new SocketUsers(paths.socketUsers, init.config).shareByDefault(path),
   }
   const shrink: Services['shrink'] = request => shrinkVolume({ cluster, transfers }, request)
   const sites = new SiteServices(context, address => dialPartner(address, init.connect))
   return { transfers, shrink, sites }
-}
-
-/** Returns the function that gives the socket of a single export to its group. */
-function socketSharer(config: ServicesInit['config']): (path: string) => Promise<void> {
-  const findExportGroup = async () =>
-    (await findGroup(config['export.group'])) ?? findGroup(config['api.group'])
-  let group: Promise<number | undefined> | undefined
-  return async path => {
-    group ??= findExportGroup()
-    // The directory is created for the daemon's user only.
-    chmodSync(dirname(path), 0o711)
-    setAccess(path, await group)
-  }
 }
 
 function attachmentServices(init: ServicesInit, forwarder: Forwarder) {
@@ -298,8 +284,8 @@ function attachmentServices(init: ServicesInit, forwarder: Forwarder) {
   const selfId = () => peer.peerId
   const links = new DeviceLinks(config['device.link_dir'], config['device.no_probe'])
   const devices = new Devices({ cluster, links, fstab: new Fstab(), selfId, loadDriver })
-  const shareSocket = socketSharer(config)
-  const sockets = { socketPath: paths.nbdSocket, socketDir: paths.nbdSocketDir, shareSocket }
+  const users = new SocketUsers(paths.socketUsers, config)
+  const sockets = { socketPath: paths.nbdSocket, socketDir: paths.nbdSocketDir, users }
   const exports = new Exports(cluster, { ...sockets, vhostDir: paths.vhostSocketDir, selfId })
   const releases = new Releases(cluster, { devices, exports, forwarder, selfId })
   const handovers = new Handovers(cluster, {

@@ -41,6 +41,8 @@ export interface DomainDisk {
 export interface Domain {
   uuid: string
   name?: string
+  /** The user that runs QEMU, if the domain has one of its own. */
+  user?: string
   disks: DomainDisk[]
 }
 
@@ -49,7 +51,11 @@ export function parseDomain(xml: string, linkDir: string): Domain {
   const domain = parseXml(xml, 'domain')
   const sources = select(domain, 'devices/disk').flatMap(sourcesOf)
   const disks = sources.flatMap(source => diskOf(source, linkDir))
-  return { uuid: textAt(domain, 'uuid'), name: textAt(domain, 'name'), disks }
+  const owner = select(domain, 'seclabel').find(one => one.getAttribute('model') === 'dac')
+  // The label is `USER:GROUP`, and a `+` marks a numeric ID.
+  const user = owner && /^\+?([^:]+):/.exec(textAt(owner, 'label'))?.[1]
+  const identity = { uuid: textAt(domain, 'uuid'), name: textAt(domain, 'name') }
+  return { ...identity, ...(user && { user }), disks }
 }
 
 /** Returns the disk of a source, or none if that is not on Shoal. */
@@ -259,7 +265,7 @@ export class DomainVolumes {
       return
     }
     const { uri } = await this.#api.call('export.create', {
-      body: { ...common, kind: kind ?? 'nbd' },
+      body: { ...common, kind: kind ?? 'nbd', user: this.#domain.user },
       ifId,
     })
     const served = kind ? uri : new URL(uri).searchParams.get('socket')!

@@ -7,6 +7,7 @@ import { dirname, join } from 'node:path'
 import { coalesce } from '../../common/coalesce.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { labelsMax, serialLabel } from '../../common/labels.ts'
+import type { MachineFinding } from '../../common/machine-finding.ts'
 import { isSnapshotName } from '../../common/names.ts'
 import { refuseUnfinishedImport } from '../../common/unfinished-imports.ts'
 import { noteChange } from '../../data/change-watch.ts'
@@ -49,6 +50,7 @@ import { type MovePlan, type MoveRequest, planMove } from './export-moves.ts'
 import { deleteTarget } from './iscsi/targets.ts'
 import { nbdUri } from './nbd-uri.ts'
 import { releaseName } from './reserved-names.ts'
+import type { SocketUsers } from './socket-users.ts'
 import { type ExportView, exportView, nvmeExportViews, targetAsExport } from './volume-view.ts'
 
 const serveTimeoutMs = 30_000
@@ -63,6 +65,8 @@ export interface ExportSettings extends AttachSettings {
   tls?: TlsExportParams | undefined
   /** Accept the plain name although it is held for another volume. */
   reuse_name?: boolean | undefined
+  /** The local user that may open the socket. */
+  user?: string | undefined
 }
 
 /** An export. With `name_reserved`, its clients must use the name with the ID. */
@@ -76,8 +80,7 @@ export interface ExportsInit {
   socketDir: string
   /** The directory of the sockets of vhost-user exports. */
   vhostDir: string
-  /** Gives the group `export.group` access to a socket that serves one export. */
-  shareSocket: (path: string) => Promise<void>
+  users: SocketUsers
   /** Returns the ID of the local peer, or null while it belongs to no cluster. */
   selfId: () => number | null
 }
@@ -95,6 +98,11 @@ export class Exports {
   constructor(cluster: ClusterPort, init: ExportsInit) {
     this.#cluster = cluster
     this.#init = init
+  }
+
+  /** Returns the problems of this peer's sockets, as of the last `shareSockets`. */
+  findings(): MachineFinding[] {
+    return this.#init.users.findings()
   }
 
   async list(): Promise<HeldExport[]> {
@@ -141,6 +149,9 @@ export class Exports {
     refuseUnlessOwner(state, volume.id, self, settings)
     const isVhost = settings.kind === 'vhost-user'
     const socket = settings.tls ? this.#init.socketPath : this.#socketFor(state, volume, settings)
+    const isShared = socket !== this.#init.socketPath && !workloadOf(state, volume.id)
+    if (isShared) await this.#init.users.choose([volume.id], this.#exported(state), settings.user)
+    else if (settings.user !== undefined) throw noOwnSocketError(volumeName)
     let created: CreatedExport
     try {
       created = await this.#request({
@@ -163,7 +174,7 @@ export class Exports {
     await this.#undoIfRenamed(volume, created)
     if (settings.reuse_name) await reuseName(this.#cluster, nbdClaim(volume))
     if (!created.is_served) await this.#untilServed([volume])
-    if (socket !== this.#init.socketPath && !workloadOf(state, volume.id)) await this.#share(socket)
+    if (isShared) await this.#share(socket, volume.id)
 
     const identity = { id: created.export_id, volume: volumeName, peer: peerName(state, self) }
     if (isVhost) await this.#keepSerial(state, volume)
@@ -188,6 +199,7 @@ export class Exports {
     const { volumes, skipped, commands } = this.#planMove(await this.#cluster.state(), request)
     const ids = new Set(volumes.map(one => one.id))
     if (!request.dry_run) {
+      await this.#init.users.choose([...ids], this.#exported(before))
       await this.#cluster.change(commands).catch(thrown => {
         if (!isAttachedElsewhere(thrown)) throw thrown
         throw new ShoalError(
@@ -326,8 +338,13 @@ export class Exports {
     return record.peer === selfId() && ![null, socketPath].includes(socketOf(record))
   }
 
-  async #share(socket: string): Promise<void> {
-    if (existsSync(socket)) return this.#init.shareSocket(socket)
+  /** Returns the IDs of the volumes that have a socket of their own on this peer. */
+  #exported(state: ClusterState): number[] {
+    return state.exports.filter(one => this.#hasOwnSocket(one)).map(one => one.volume)
+  }
+
+  async #share(socket: string, volume: number): Promise<void> {
+    if (existsSync(socket)) return this.#init.users.share(socket, volume)
     throw new ShoalError('io', `the export exists, but ${socket} could not be opened`, {
       next: "check the data process's log",
     })
@@ -341,8 +358,11 @@ export class Exports {
     const state = await this.#cluster.state()
     const services = new Set(workloadsOf(state).map(one => one.volume))
     const own = state.exports.filter(one => this.#hasOwnSocket(one) && !services.has(one.volume))
-    for (const path of own.map(one => socketOf(one)!).filter(existsSync))
-      await this.#init.shareSocket(path)
+    const nameOf = (id: number) =>
+      (volumeWithId(state, id) ?? state.readers.find(one => one.id === id))?.name
+    await this.#init.users.review([...new Set(own.map(one => one.volume))], nameOf)
+    for (const record of own.filter(one => existsSync(socketOf(one)!)))
+      await this.#init.users.share(socketOf(record)!, record.volume)
   }
 
   /**
@@ -445,6 +465,12 @@ export class Exports {
     await this.delete(found.id, force)
     return exportView(state, found)
   }
+}
+
+function noOwnSocketError(name: string): ShoalError {
+  return new ShoalError('conflict', `the export of ${name} has no socket that a user can get`, {
+    next: `if it is on the common socket, delete it first: shoal export delete ${name}`,
+  })
 }
 
 function notExportedError(name: string): ShoalError {

@@ -1,6 +1,5 @@
 // Gives the name of an exported volume to another one while QEMU still wants to write to the first, and
 // checks that no write arrives there (docs/internals/clients.md).
-import { chmodSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -10,15 +9,11 @@ import { createVolume } from '../../helpers/cluster/api.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { TlsCluster } from '../../helpers/cluster/tls-cluster.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
-import { requireRoot } from '../../helpers/require-root.ts'
 import { until } from '../../helpers/until.ts'
 
 const size = 8 << 20
 /** QEMU fails a write after it has tried to reconnect for this long. */
 const shortDelaySeconds = 2
-
-requireRoot('running a client as another user')
-process.env.SHOAL_EXPORT_GROUP = 'nogroup'
 
 const test = suite('reused names')
 const cluster = new TlsCluster()
@@ -172,19 +167,6 @@ test('an address with TLS is used again only if its hosts have left', async () =
   assert.equal(await writeAll(), [false])
   clients.pop()!.close()
   await qemuIo(withKey((await create({ reuse_name: true })).uri), 'write 0 4k')
-})
-
-test('a member of export.group can open the socket of a single export, and no other', async () => {
-  await createVolume(cluster.api(), 'guest', size)
-  const { uri } = await serve('guest')
-  chmodSync(demo.dir, 0o711)
-  const asGuest = (...command: string[]) =>
-    tool('setpriv', '--reuid=nobody', '--regid=nogroup', '--clear-groups', ...command).catch(String)
-  assert.is((await asGuest('nbdinfo', '--size', uri)).trim(), `${size}`)
-  for (const name of ['nbd.sock', 'shoal.sock', 'data.sock']) {
-    const other = uri.replace('nbd.d/guest.sock', name)
-    assert.match(await asGuest('nbdcopy', other, 'null:'), /Permission denied/)
-  }
 })
 
 test.run()

@@ -16,8 +16,8 @@ import { join } from 'node:path'
 import Fastify from 'fastify'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { findGroup } from '../../../src/common/os/accounts.ts'
 import { listen } from '../../../src/daemon/api/listener.ts'
-import { findGroup } from '../../../src/daemon/api/socket-access.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 
 const listener = suite('api listener')

@@ -95,4 +95,12 @@ test('other input is an error, and not a domain without disks', () => {
     assert.throws(() => parseDomain(xml, '/dev/shoal'), /not the XML/)
 })
 
+test('a domain with a user of its own gets its sockets', () => {
+  const userOf = (label: string) => parseDomain(`<domain>${label}</domain>`, '/dev/shoal').user
+  const label = (model: string, text: string) =>
+    `<seclabel type='static' model='${model}'><label>${text}</label></seclabel>`
+  const labels = [label('dac', '+107:+107'), label('dac', 'vm1:kvm'), label('selinux', 'a:b:c'), '']
+  assert.equal(labels.map(userOf), ['107', 'vm1', undefined, undefined])
+})
+
 test.run()
