@@ -917,7 +917,7 @@ commands! {
     102 => RecordRequests {
         /// The reports, oldest first.
         requests: Vec<RequestReport>,
-    } => cluster.record_requests(requests);
+    } => cluster.requests.record_all(requests, cluster.journal.time_ms());
 
     /// Replaces the I/O limits of a volume.
     103 => SetVolumeLimits {

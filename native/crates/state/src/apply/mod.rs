@@ -26,19 +26,11 @@ pub use recovery::NewerDisk;
 pub(crate) use restrictions::Restrictions;
 
 use crate::{
-    Applied, ChangeRecorder, ClusterState, Command, ConfChange, Fault, Kind, Outcome, Proposal,
-    Rejection, RequestReport, Touched,
+    ChangeRecorder, ClusterState, Command, ConfChange, Fault, Kind, Outcome, Proposal, Rejection,
+    Touched,
 };
 
 impl ClusterState {
-    pub(crate) fn record_requests(&mut self, requests: &[RequestReport]) -> Outcome {
-        requests.iter().try_for_each(RequestReport::check)?;
-        for request in requests {
-            self.requests.record(request, self.journal.time_ms());
-        }
-        Ok(Applied::Done)
-    }
-
     /// Applies the committed proposal at log index `index`. A proposal whose ID is in the outcome
     /// cache is not applied again and returns its first outcome.
     ///

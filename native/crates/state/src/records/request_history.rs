@@ -14,7 +14,7 @@ use crate::limits::{
     HISTORY_CHANGES_BYTES_MAX, HISTORY_INPUT_BYTES_MAX, HISTORY_REFUSALS_BYTES_MAX, HISTORY_SHARES,
     HISTORY_STARTED_BYTES_MAX,
 };
-use crate::{Fault, Kind, Rejection, check_text};
+use crate::{Applied, Fault, Kind, Outcome, Rejection, check_text};
 
 /// The encoded size of an entry without its texts, at level 1.
 const ENTRY_OVERHEAD_BYTES: usize = 49;
@@ -128,6 +128,13 @@ impl HistoryEntry {
 }
 
 impl RequestHistory {
+    /// Adds all reports, or none if one is invalid.
+    pub(crate) fn record_all(&mut self, requests: &[RequestReport], now_ms: u64) -> Outcome {
+        requests.iter().try_for_each(RequestReport::check)?;
+        requests.iter().for_each(|request| self.record(request, now_ms));
+        Ok(Applied::Done)
+    }
+
     /// Adds a report. It takes the ID and the time of the report of its start, if there was one.
     pub(crate) fn record(&mut self, request: &RequestReport, now_ms: u64) {
         let (id, time_ms) = match self.started.take(request.key) {

@@ -97,7 +97,7 @@ fn run_writers(seed: u64) -> Result<usize, &'static str> {
             }
             (0..=5, Some(session)) => match writers.request(VOLUME, HOSTS[at], session) {
                 Turn::Granted if other.has_written => return Err("two machines wrote"),
-                Turn::Granted if machine.is_outdated == Some(true) => {
+                Turn::Granted | Turn::Recording if machine.is_outdated == Some(true) => {
                     return Err("an outdated machine wrote");
                 }
                 Turn::Granted => {
