@@ -4,6 +4,7 @@
 import { open, realpath, stat } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { ShoalError } from '../common/errors.ts'
+import { contentOf, contentStartBytes } from '../filesystems/content-size.ts'
 import type { PartitionTable } from '../filesystems/partition-table.ts'
 import { native, unwrap } from '../native.ts'
 import { refuseDamaged } from './damage.ts'
@@ -76,6 +77,7 @@ export async function inspectImage(source: string, options: ImageOptions = {}): 
     const name = isShared ? nodeName({ ...top.options, 'force-share': true }) : nameOf(top)
     const table = await readPartitionTable(name, top.format)
     if (!options.isForced) refuseShort(layers, table)
+    if (!options.isForced && !table?.diskBytes) await refuseCutContent(top)
     if (options.format === undefined) await refuseUnknown(top, options)
     const omissions = top.snapshots.map(snapshot => `the snapshot ${snapshot} inside the image`)
     const rawPath = top.format === 'raw' && !isAddress(top.path) ? top.path : null
@@ -102,6 +104,7 @@ function pathsOf(layer: Layer): string[] {
 
 /** Returns the image and its backing files, from the top down. */
 async function readChain(path: string, options: ImageOptions): Promise<Layer[]> {
+  if (options.format === undefined) refuseExtent(path)
   if (options.format === undefined) await refusePacked(path)
   const top = await readLayer(path, options.format ?? (await detectFormat(path)))
   const own = [path, ...(options.extents ?? [])]
@@ -192,6 +195,23 @@ function refuseShort(layers: Layer[], table: PartitionTable | null): void {
     const expectation = `its partition table needs ${table.diskBytes} bytes`
     throw shortError(top, expectation, 'the disk was shrunk')
   }
+}
+
+/** Refuses a raw file that is shorter than the file system or the physical volume at its start. */
+async function refuseCutContent(top: Layer): Promise<void> {
+  if (top.format !== 'raw' || isAddress(top.path) || !(await stat(top.path)).isFile()) return
+  const content = contentOf(await readAt(top.path, 0, contentStartBytes), sectorBytes)
+  if (content && top.size < content.bytes)
+    throw shortError(top, `${content.title} in it needs ${content.bytes} bytes`, 'it was cut')
+}
+
+/** Refuses one of the numbered files of a split VMDK, which QEMU may read as a whole disk. */
+function refuseExtent(path: string): void {
+  const descriptor = path.replace(/-[sf]\d{3,}\.vmdk$/i, '.vmdk')
+  if (descriptor === path || isAddress(path)) return
+  throw new ShoalError('bad_request', `${path} is only one part of a split VMDK`, {
+    next: `import ${descriptor} with --follow-references; if this file is a whole disk, add --format`,
+  })
 }
 
 function shortError({ path, size }: Layer, expectation: string, excuse: string): ShoalError {

@@ -1,9 +1,10 @@
 // Finds the format of an image and all files that QEMU reads for it, with `qemu-img info`. A layer is
 // one image of a backing chain. `inspectImage` checks the layers that this module returns.
 
-import { open, readFile, stat } from 'node:fs/promises'
+import { open, stat } from 'node:fs/promises'
 import { extname, resolve } from 'node:path'
 import { ShoalError } from '../common/errors.ts'
+import { readFileBytes } from '../common/os/bounded-input.ts'
 import { nodeName, run } from './programs.ts'
 
 /** The formats that can be imported, by QEMU's names. `vpc` is VHD. */
@@ -214,7 +215,10 @@ async function refuseDifferencing(path: string): Promise<void> {
  * extents that it cannot parse (test/upstream-faults/qemu-vmdk-skips-extents.sh).
  */
 async function refuseSkippedExtents(descriptor: string, count: number): Promise<void> {
-  const lines = (await readFile(descriptor, 'latin1')).match(/^\s*(RW|RDONLY|NOACCESS)\b/gm) ?? []
+  const lines =
+    readFileBytes(descriptor, 'document')
+      .toString('latin1')
+      .match(/^\s*(RW|RDONLY|NOACCESS)\b/gm) ?? []
   if (lines.length <= count) return
   throw new ShoalError(
     'bad_request',

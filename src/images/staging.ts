@@ -8,6 +8,7 @@ import { lstat, mkdir, readFile, realpath, rm, stat, statfs, truncate } from 'no
 import { basename, dirname, join, resolve } from 'node:path'
 import { sleep } from '../common/clock.ts'
 import { ShoalError, toShoalError } from '../common/errors.ts'
+import { proxyFor } from '../common/os/proxy.ts'
 import { formatSize } from '../common/units.ts'
 import { native } from '../native.ts'
 import { Archive, type ArchivedFile, damagedError, unpackError } from './archive.ts'
@@ -223,7 +224,11 @@ export class Staging {
     ]
     const curl = start(command, 'pipe')
     // Every user can read the arguments of a process, and the URL may hold a password or a signature.
-    const line = `url = "${this.#source.replace(/["\\]/g, '\\$&')}"\n`
+    const option = (name: string, value: string) =>
+      `${name} = "${value.replace(/["\\]/g, '\\$&')}"\n`
+    // curl itself ignores HTTP_PROXY in capitals.
+    const proxy = proxyFor(this.#source)
+    const line = option('url', this.#source) + (proxy ? option('proxy', proxy) : '')
     // If curl has exited before it reads this, its exit status reports the cause.
     curl.child.stdin!.on('error', () => undefined).end(line)
     return this.#watch('download', curl, path, () => lengthIn(headers))

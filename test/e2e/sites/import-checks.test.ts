@@ -1,5 +1,8 @@
 // Tests which files `volume import` refuses before it creates a volume. It needs qemu-img, and no cluster.
+import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { constants, gzipSync, zstdCompressSync } from 'node:zlib'
@@ -66,6 +69,19 @@ test('a file system without a partition table is a disk', async () => {
   const file = join(dir, 'root')
   await tool('mkfs.ext4', '-q', file, '4M')
   assert.is(await inspect(file), 'raw')
+  truncateSync(file, 2 * 2 ** 20)
+  assert.match(await inspect(file), 'seems to be truncated')
+})
+
+test('one part of a split VMDK is not taken for the disk', async () => {
+  for (const [name, kind] of [
+    ['s', 'Sparse'],
+    ['f', 'Flat'],
+  ]) {
+    const options = ['-O', 'vmdk', '-o', `subformat=twoGbMaxExtent${kind}`]
+    await tool('qemu-img', 'convert', ...options, raw, join(dir, 'split.vmdk'))
+    assert.match(await inspect(join(dir, `split-${name}001.vmdk`)), 'one part of a split VMDK')
+  }
 })
 
 test('a checkpoint of Hyper-V and a snapshot of ESXi are named, not called damaged', async () => {
@@ -207,6 +223,30 @@ test('a partition table for sectors of 512 bytes is recognized inside an image',
   assert.match(await warningFor({ ...mbr, 512: 'EFI PART' }), 'is for sectors of 512')
   assert.match(await warningFor({ ...mbr, 4096: 'EFI PART' }), 'only UEFI')
   assert.is(await warningFor({}), 'null')
+})
+
+test('a download takes the proxy that a bucket or a webhook would', async () => {
+  const proxy = createServer((_request, response) => response.end(readFileSync(raw)))
+  await once(proxy.listen(0, '127.0.0.1'), 'listening')
+  const before = process.env
+  const HTTP_PROXY = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`
+  process.env = { PATH: before.PATH, TMPDIR: dir, HTTP_PROXY }
+  // Nothing listens at this address.
+  const staging = new Staging('v', 'http://127.0.0.1:1/image.raw', {})
+  try {
+    await tool('cmp', await staging.prepare(undefined, true), raw)
+  } finally {
+    process.env = before
+    await staging.close()
+    proxy.close()
+  }
+})
+
+test('a descriptor of a VMDK is not read beyond its bound', async () => {
+  const file = join(dir, 'long.vmdk')
+  await tool('qemu-img', 'convert', '-O', 'vmdk', '-o', 'subformat=monolithicFlat', raw, file)
+  truncateSync(file, 2 ** 25)
+  assert.match(await inspectImage(file, { followsReferences: true }).then(String, String), '16MiB')
 })
 
 test('a URL is not taken for a relative path', async () => {
