@@ -280,7 +280,8 @@ export class Devices {
       (volumeNamed(state, volume) ??
         state.readers.find(one => one.name === volume && one.reader === this.#selfId()))
     const attachment = record && attachmentOn(record, this.#selfId())
-    // At boot, a mount by UUID takes the first device that has it, so a copy stays hidden until its origin is there.
+    // At boot, a mount by UUID takes the first device that has it. A copy therefore stays hidden until
+    // its origin is there.
     const isUnseen = this.#hidden.delete(volume) || (await this.#links.read(volume)) !== device
     if (isUnseen && attachment && awaitsOrigin(state, record, served)) this.#hidden.add(volume)
     const marks = attachment && {
