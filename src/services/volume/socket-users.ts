@@ -24,7 +24,7 @@ export class SocketUsers {
   readonly #members = coalesce(() => usersInGroup(this.#groupName))
   /** A full system disk must not prevent an export. A grant that is lost admits no user. */
   readonly #save = coalesce(() => {
-    const text = JSON.stringify(Object.fromEntries(this.#grants!))
+    const text = JSON.stringify({ version: 1, grants: [...this.#grants!] })
     return replaceFile(this.#path, text, 0o600).catch(() => undefined)
   })
 
@@ -94,8 +94,7 @@ export class SocketUsers {
     if (this.#grants) return this.#grants
     this.#grants = new Map()
     try {
-      const stored: Record<string, Grant> = JSON.parse(readFileSync(this.#path, 'utf8'))
-      for (const [volume, grant] of Object.entries(stored)) this.#grants.set(Number(volume), grant)
+      this.#grants = new Map(JSON.parse(readFileSync(this.#path, 'utf8')).grants)
     } catch (thrown) {
       if ((thrown as NodeJS.ErrnoException).code === 'ENOENT')
         for (const volume of exported) this.#grants.set(volume, 'group')

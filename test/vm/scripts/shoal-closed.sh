@@ -48,7 +48,8 @@ start_machine() {
 }
 
 nvme_connect() {
-  nvme connect -t tcp -a 127.0.0.1 -s 4420 -n "$subsystem" --hostnqn $nqn --hostid "${nqn##*:}" "$@"
+  nvme connect -t tcp -a "${nvme_address-127.0.0.1}" -s "${nvme_port-4420}" -n "$subsystem" \
+    --hostnqn "$nqn" --hostid 0a1b2c3d-0000-4000-8000-000000000001 "$@"
 }
 nvme_disk() { find /dev -name 'nvme*n1' | grep .; }
 
@@ -86,7 +87,8 @@ nvme_export() {
 
 nvme_forms() {
   step "the kernel's target accepts the longest names, with every allowed character, at an IPv6 address"
-  nqn=nqn.2026-01.Test_x:A-b.$(printf '%0200d' 0)
+  # Linux connects with at most 222 bytes, one less than the specification allows.
+  nqn=nqn.2026-01.Test_x:A-b.$(printf '%0199d' 0)
   name=9a.b_c-$(printf '%056d' 0)
   post hosts "{\"name\":\"$name\",\"initiators\":[\"$nqn\"]}"
   key=$(field nvme_key)
@@ -94,10 +96,7 @@ nvme_forms() {
   check ip address add fd00::1/64 dev lo
   post nvme/exports "{\"volume\":\"$name\",\"hosts\":[\"$name\"],\"peers\":[\"p1=fd00::1\"],\"port\":4430}"
   subsystem=$(field nqn)
-  nvme_connect() {
-    nvme connect -t tcp -a fd00::1 -s 4430 -n "$subsystem" --hostnqn "$nqn" \
-      --hostid 0a1b2c3d-0000-4000-8000-000000000009 "$@"
-  }
+  nvme_address=fd00::1 nvme_port=4430
   uses_nvme --dhchap-secret "$key"
 }
 
@@ -207,7 +206,7 @@ container_node() {
 step "a peer with udev"
 start_machine
 failed=
-for trial in nvme_export nvme_forms iscsi_export activation copies container_node; do
+for trial in container_node nvme_export nvme_forms iscsi_export activation copies; do
   $trial &
   wait $! || failed="$failed $trial"
 done

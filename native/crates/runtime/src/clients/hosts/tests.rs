@@ -125,7 +125,8 @@ fn run_writers(seed: u64) -> Result<usize, &'static str> {
                 }
             }
             (15, _) => {
-                (writers, proposed) = (Writers::default(), None);
+                writers = Writers::default();
+                proposed = None;
                 writers.follow(VOLUME, recorded.as_deref(), &HOSTS, step);
                 machines = machines.map(|one| Machine { session: None, is_outdated: None, ..one });
             }

@@ -74,8 +74,11 @@ impl Protocol for NbdTls {
                 }
                 Event::Request(request) => request,
             };
-            let gate = session.gate.as_mut().filter(|_| request.op.is_write());
-            match gate.map_or(Decision::Submit, |gate| gate.decide(&self.0.clients, &self.1)) {
+            let decision = match &mut session.gate {
+                Some(gate) if request.op.is_write() => gate.decide(&self.0.clients, &self.1),
+                _ => Decision::Submit,
+            };
+            match decision {
                 Decision::Submit => {
                     session.count_request();
                     return Some(Event::Request(request));

@@ -103,7 +103,7 @@ impl TlsSession {
         let export = self.listed.as_ref().and_then(|listed| table.exports.get(&listed.volume));
         self.is_floating = export.is_some_and(|export| export.is_floating);
         let can_write = self.plain.nbd.export().is_some_and(|export| !export.read_only);
-        if let Some(listed) = self.listed.as_ref().filter(|_| can_write) {
+        if can_write && let Some(listed) = &self.listed {
             let Some(host) = visitor.host(listed.volume) else {
                 self.fail(("withdrawn", "the host's access has changed".to_owned()));
                 return None;

@@ -65,7 +65,8 @@ impl WriteGate {
         let turn = writers.lock().request(self.volume, &self.host, self.session);
         match turn {
             Turn::Granted => {
-                (self.has_written, self.held_since_ms) = (true, None);
+                self.has_written = true;
+                self.held_since_ms = None;
                 Decision::Submit
             }
             Turn::Recording => {
