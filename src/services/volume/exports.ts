@@ -199,7 +199,7 @@ export class Exports {
     const { volumes, skipped, commands } = this.#planMove(await this.#cluster.state(), request)
     const ids = new Set(volumes.map(one => one.id))
     if (!request.dry_run) {
-      await this.#init.users.choose([...ids], this.#exported(before))
+      await this.#chooseUsers(volumes)
       await this.#cluster.change(commands).catch(thrown => {
         if (!isAttachedElsewhere(thrown)) throw thrown
         throw new ShoalError(
@@ -237,6 +237,7 @@ export class Exports {
       type: 'batch',
       commands: plan(state).commands,
     })
+    await this.#chooseUsers(plan(await this.#cluster.state()).volumes)
     const result = await this.#cluster.provided(plan, work, { writes })
     // This waits until the exports are served, and moves them if `work` had nothing to commit.
     await this.move(request)
@@ -336,6 +337,11 @@ export class Exports {
   #hasOwnSocket(record: ExportRecord): boolean {
     const { selfId, socketPath } = this.#init
     return record.peer === selfId() && ![null, socketPath].includes(socketOf(record))
+  }
+
+  async #chooseUsers(volumes: VolumeRecord[]): Promise<void> {
+    const ids = volumes.map(one => one.id)
+    await this.#init.users.choose(ids, this.#exported(await this.#cluster.state()))
   }
 
   /** Returns the IDs of the volumes that have a socket of their own on this peer. */
