@@ -24,6 +24,7 @@ import { servedBy } from '../state/exports/held-names.ts'
 import { findAttachable, withAttachable } from '../state/exports/readers.ts'
 import { refuseIfReceiving } from '../state/exports/transfer-exports.ts'
 import { refuseUnlessOwner } from '../state/exports/workloads.ts'
+import { volumeWithId } from '../state/lookups.ts'
 import { deviceNumbers, revokeFromContainers } from './container-nodes.ts'
 import { awaitsOrigin, isCopy } from './copies.ts'
 import type { DeviceLinks } from './links.ts'
@@ -129,6 +130,7 @@ export class Devices {
       .catch(thrown => this.#explain(thrown, request))
     this.#cluster.invalidate()
     const served = await this.#served(attached.device)
+    await this.#undoIfRenamed(state, volume, served?.volume_id)
     await this.#changeLinks(() => this.#setLink(request.volume, attached.device))
     return this.#view(
       served ?? {
@@ -144,6 +146,26 @@ export class Devices {
         clients: 0,
       },
     )
+  }
+
+  /**
+   * The data process attaches a volume by its name, outside of any transaction. After a rename
+   * since the state `before`, it has attached the volume under a name that is gone, or the volume
+   * `attachedId` that has that name now.
+   */
+  async #undoIfRenamed(before: ClusterState, volume: VolumeRecord, attachedId?: number) {
+    if (volume.reader !== null || volume.attachments.length > 0) return
+    const state = await this.#cluster.state()
+    if (volumeWithId(state, volume.id)?.name === volume.name) return
+    const id = attachedId ?? volumeNamed(state, volume.name)?.id ?? volume.id
+    const [earlier, attached] = [volumeWithId(before, id), volumeWithId(state, id)]
+    if (attached && !(earlier && attachmentOn(earlier, this.#selfId()))) {
+      await this.#cluster.data.request('volume.detach', { volume: attached.name, force: false })
+      this.#cluster.invalidate()
+    }
+    throw new ShoalError('not_found', `volume ${volume.name} has just been renamed`, {
+      next: 'list the volumes: shoal volume list',
+    })
   }
 
   /** Returns whether this peer has attached the volume `name` for a guest, a pod, a service or an export. */
