@@ -118,6 +118,7 @@ export function formatEntry({ fields }: Kind, entry: Table): Table {
 /** Returns the document that describes `inventory`, in the order of names. */
 export function toDocument(inventory: Inventory): Record<string, Table | Table[]> {
   const sections = [...inventory]
+    .map(([kind, entries]) => [kind, entries.filter(one => !kind.isProvisional?.(one))] as const)
     .filter(([, entries]) => entries.length > 0)
     .map(([kind, entries]) => {
       const sorted = entries.toSorted((a, b) =>

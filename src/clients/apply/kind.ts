@@ -95,6 +95,8 @@ export interface Kind<F extends Fields = Fields, Id extends keyof F = keyof F> {
     wanted: Entry<F, Id>,
     isSecretNew: boolean,
   ): Step | Promise<Step>
+  /** Whether a dump leaves an object out, because it exists only for a task that may still be undone. */
+  isProvisional?(current: Entry<F, Id>): boolean
   /** Returns why `--prune` must keep an object that the file omits, if it must. */
   whySpared?(current: Entry<F, Id>): string | undefined
   remove(current: Entry<F, Id>, context: Context): Step

@@ -9,6 +9,7 @@ import { checkLabels, driverLabelOf, type Labels } from '../../../common/labels.
 import { describeOversize } from '../../../common/pool-size.ts'
 import { pickSettings } from '../../../common/settings/table.ts'
 import { volumeSettings } from '../../../common/settings/volume.ts'
+import { isUnfinishedImport } from '../../../common/unfinished-imports.ts'
 import { formatSize } from '../../../common/units.ts'
 import { foreignLabels, labelChanges, visibleLabels, withAppliedLists } from '../applied-labels.ts'
 import * as is from '../fields.ts'
@@ -36,7 +37,7 @@ type Volume = Values<typeof fields>
  * The ID and the complete labels of each volume that was read, which its entry does not show. Steps
  * pass the ID, so that they cannot affect a new volume that has taken the same name.
  */
-const records = new WeakMap<Volume, { id: number; labels: Labels }>()
+const records = new WeakMap<Volume, { id: number; labels: Labels; isProvisional: boolean }>()
 /**
  * The list of all volumes, which is read once for each plan to find the former names of renamed
  * volumes.
@@ -56,6 +57,7 @@ export const volumes = defineKind({
   fixed: { block_size: 'correct the file, or copy the data to a new volume' },
   read: async api => {
     const all = await api.call('volume.list', { query: { usage: false } })
+    const restored = await namesBeingRestored(api, all)
     return all
       .filter(one => !goneStates.includes(one.state))
       .map(one => {
@@ -70,7 +72,8 @@ export const volumes = defineKind({
           encrypt: one.encrypted || (conversion !== null && conversion.from === conversion.to),
           ...settings,
         }
-        records.set(volume, { id: one.id, labels })
+        const isProvisional = isUnfinishedImport(one) || restored.has(name)
+        records.set(volume, { id: one.id, labels, isProvisional })
         return volume
       })
   },
@@ -113,8 +116,10 @@ export const volumes = defineKind({
       run: () => update(context.api, volume, changes),
     }
   },
-  whySpared: ({ labels = {} }) => {
-    const label = driverLabelOf(labels)
+  isProvisional: current => records.get(current)!.isProvisional,
+  whySpared: current => {
+    if (records.get(current)!.isProvisional) return 'it is incomplete'
+    const label = driverLabelOf(current.labels ?? {})
     return label && `the label ${label} marks a driver's volume`
   },
   remove: (current, { api }) => ({
@@ -173,6 +178,18 @@ async function recycledRisk(context: Context, name: string): Promise<string | un
   }
   if (!(await recycled.get(context)!).some(one => one.former_name === name)) return undefined
   return `create ${name} empty, although the data of an earlier ${name} is in the recycle bin (shoal volume list --deleted)`
+}
+
+/** Returns the names of the new volumes that a restore or a test restore is filling. */
+async function namesBeingRestored(api: Api, all: Reply<'volume.list'>): Promise<Set<string>> {
+  if (all.every(one => one.state === 'ok')) return new Set()
+  // A token with a prefix may list restores only within a project.
+  const { restores } = await api.call('backup.status').catch(thrown => {
+    if (thrown instanceof ShoalError && thrown.code === 'denied') return { restores: [] }
+    throw thrown
+  })
+  const running = restores.filter(one => one.into === 'new_volume' && one.state !== 'incomplete')
+  return new Set(running.map(one => one.volume))
 }
 
 /**

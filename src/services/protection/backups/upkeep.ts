@@ -1,8 +1,10 @@
 // The job that looks after one target between its backups (docs/internals/backups.md). It extends the locks
 // of the backups that are owed or pinned, also for deleted volumes, saves the configuration of the
 // cluster, and measures what the projects use.
+
 import { hash } from 'node:crypto'
 import { ShoalError } from '../../../common/errors.ts'
+import { isUnfinishedImport } from '../../../common/unfinished-imports.ts'
 import { type BackupTargetRecord, type ClusterState, isActive } from '../../../data/state.ts'
 import { lineageOf, type Upkeep, upkeeps } from '../../../state/documents/backup-records.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
@@ -88,8 +90,11 @@ export class TargetUpkeep {
     const saved_digest = protectionDigest(await cluster.state())
     const document = JSON.stringify(await dumpCluster!())
     const state = await cluster.state()
+    const restores = state.sites.restores.filter(one => !one.is_done && !one.in_place)
+    const restored = new Set(restores.map(one => one.volume))
+    // The document leaves these volumes out too.
     const volumes = state.volumes
-      .filter(isActive)
+      .filter(one => isActive(one) && !isUnfinishedImport(one) && !restored.has(one.id))
       .map(({ name, id }) => ({ name, id, lineage: lineageOf(state, id) }))
     const mirrors = target.is_encrypted ? savedMirrors(state) : []
     const configuration = { cluster: state.name, volumes, document, mirrors }
