@@ -109,9 +109,13 @@ export class DiskAdditions {
   async #planReopening(own: LocalDisk, { existing }: NewDisk): Promise<Addition> {
     if (existing) return { type: 'disk_adopt', disk: own.disk_id }
     refuseRemovedDisk(await this.#cluster.state(0), own)
-    const probe = await this.#checks.probe(own.path).catch(() => undefined)
-    if (probe?.found !== null) throw ownDiskError(own)
+    if (!(await this.#isBlank(own))) throw ownDiskError(own)
     return this.#planRebuild([own])
+  }
+
+  async #isBlank({ path }: LocalDisk): Promise<boolean> {
+    const probe = await this.#checks.probe(path).catch(() => undefined)
+    return probe?.found === null
   }
 
   async #planRebuild(failed: readonly LocalDisk[]): Promise<Addition> {
@@ -146,6 +150,7 @@ export class DiskAdditions {
   async add(wanted: NewDisk): Promise<DiskView> {
     if ((wanted.stores ?? 1) > 1) return this.#addDivided(wanted, wanted.stores!)
     const own = await this.#checks.closedDiskFor(wanted)
+    if (own && !wanted.existing && (await this.#isBlank(own))) return this.#rebuild(own)
     if (own) return this.#reopen(own, wanted)
     const stats = await this.#checks.checkUndivided(wanted)
     if (wanted.existing) return this.#adopt(wanted)
@@ -199,8 +204,8 @@ export class DiskAdditions {
   }
 
   /**
-   * Rebuilds a failed disk on a new partition. That takes two attempts: the first fails, and shows
-   * the data process that the partition is blank.
+   * Rebuilds a failed disk on a blank drive or partition. That takes two attempts: the first fails,
+   * and shows the data process that the drive is blank, which it may not have noticed yet.
    */
   #rebuild(own: LocalDisk): Promise<DiskView> {
     const plain = { path: own.path, size: null, class: null, wipe: false }
