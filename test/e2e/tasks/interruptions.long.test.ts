@@ -22,6 +22,12 @@ before(test, async () => {
   const preload = new URL('../../helpers/faults/task-crash-preload.ts', import.meta.url)
   process.env.NODE_OPTIONS = `--import=${preload}`
   await site.up()
+  // A drain takes time for each PG, and the volumes here are tiny.
+  const params = { id: 'rebalance' }
+  await site.api.call('task.set', {
+    params,
+    body: { per_disk: 128, per_peer: 128, total: 128 } as never,
+  })
 })
 test.after(() => site.down())
 
@@ -76,7 +82,7 @@ test('every kind of task has a scenario', async () => {
 })
 
 for (const [title, scenario] of Object.entries(scenarios)) {
-  if (!title.includes(process.env.SHOAL_TASK ?? '')) continue
+  if (!title.match(process.env.SHOAL_TASK ?? '')) continue
   for (const isWhole of [false, true]) {
     test(`${title} survives the crash of its ${isWhole ? 'peer' : 'control process'}`, async () => {
       let commits = 1

@@ -1,4 +1,5 @@
 // One scenario for each kind of task, on real peers. test/e2e/tasks runs each of them, and interrupts it.
+
 import { once } from 'node:events'
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
@@ -7,9 +8,13 @@ import { join } from 'node:path'
 import * as assert from 'uvu/assert'
 import type { ApiClient } from '../../../src/api/client.ts'
 import type { Reply } from '../../../src/api/contract.ts'
+import { stopPeer } from '../../../src/clients/demo/peer-process.ts'
+import { peerPaths } from '../../../src/common/paths.ts'
+import { apiOf } from '../cluster/api.ts'
 import { tool } from '../cluster/demo-cluster.ts'
 import type { Site } from '../cluster/site.ts'
 import { sampleDisk } from '../disk-image.ts'
+import { hangGuardMs } from '../hang-guard.ts'
 import { until } from '../until.ts'
 
 type Task = Reply<'task.show'>
@@ -124,6 +129,20 @@ export const scenarios: Record<string, Scenario> = {
       check: async outcome => {
         if (outcome.state !== 'done') assert.match(outcome.message!, 'has lost its source')
         await checkImport(site, volume, outcome)
+      },
+    }
+  },
+  'replace of a peer': async (site, name) => {
+    const old = await site.startNonMember(name)
+    const { token } = await site.api.call('cluster.token', { body: { ttl_ms: hangGuardMs } })
+    await apiOf(peerPaths(old.dir).apiSocket).call('cluster.join', { body: { token } })
+    const input = { params: { name }, body: { successor: 'p2' } }
+    return {
+      start: async api => ({ task: (await api.call('peer.replace', input)).task_id }),
+      check: async ({ state, message }) => {
+        assert.is(state, 'done', message!)
+        assert.is((await site.api.call('peer.list')).length, 3)
+        await stopPeer(old)
       },
     }
   },
