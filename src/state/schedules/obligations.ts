@@ -246,12 +246,10 @@ function currentTermsIn(state: ClusterState, nowMs: number) {
   const scheduled = (volume: VolumeRecord, old: readonly Term[]): Term[] =>
     schedulesOf(state, volume).map(one => {
       const { target, every_ms, at, time_zone, keep, keep_min } = one
-      const record = state.sites.targets.find(({ name }) => name === target)
-      const endpoint = record && endpointOf(record.place)
       const term: Term = {
         ...{ state: 'current', schedule: recordedName(one), target },
-        ...{ every_ms, at, time_zone, keep, keep_min, lock_ms: record?.lock_ms ?? one.lock_ms },
-        ...(record?.lock_ms && { url: urlOf(record.place), ...(endpoint && { endpoint }) }),
+        ...{ every_ms, at, time_zone, keep, keep_min },
+        ...lockOfTarget(state, target, one.lock_ms),
       }
       if (hasCopy(one, volume)) return term
       const waiting = old.find(other => other.target === target && other.pending_ms !== undefined)
@@ -261,6 +259,18 @@ function currentTermsIn(state: ClusterState, nowMs: number) {
     const mirror = mirrors.get(volume.id)
     return [...scheduled(volume, old), ...(mirror ? [mirrorTerm(mirror)] : [])]
   }
+}
+
+/** Returns the fields of a term that describe the lock of its target, or else the lock `otherwise`. */
+export function lockOfTarget(
+  state: ClusterState,
+  target: string | null,
+  otherwise: number | null = null,
+): Pick<Term, 'lock_ms' | 'url' | 'endpoint'> {
+  const record = state.sites.targets.find(({ name }) => name === target)
+  if (!record?.lock_ms) return { lock_ms: otherwise }
+  const endpoint = endpointOf(record.place)
+  return { lock_ms: record.lock_ms, url: urlOf(record.place), ...(endpoint && { endpoint }) }
 }
 
 function mirrorTerm({ name, partner_name, settings, state }: MirrorRecord): Term {

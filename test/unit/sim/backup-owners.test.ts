@@ -124,6 +124,29 @@ test('a name does not stand for the backups of a renamed volume once another vol
       )
   }))
 
+test('a purged volume that is restored is owed its backups again, but a copy of it is not', () =>
+  simulate(async site => {
+    const { stage, cluster, world } = site
+    await site.setUp(null)
+    await site.schedule(3)
+    await stage.require(cluster, 'volume.delete', {
+      params: { name: 'db' },
+      query: { purge: true },
+    })
+    await world.settle()
+    const codesAfter = async (name: string) => {
+      await stage.require(cluster, 'backup.restore', {
+        body: { target: 'vault', volume: 'db', name },
+      })
+      await world.settle()
+      return (await site.codes()).filter(code => code.startsWith('protection_'))
+    }
+    assert.equal(await codesAfter('copy'), [])
+    assert.equal(await codesAfter('db'), ['protection_lost'])
+    await site.schedule(3)
+    assert.not.ok((await site.codes()).some(code => code.startsWith('protection_')))
+  }))
+
 test('a cancellation that names a target leaves the backups to the others', () =>
   simulate(async site => {
     const { stage, cluster, world, bucket } = site

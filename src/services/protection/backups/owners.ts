@@ -28,12 +28,12 @@ export class Owners {
 
   /** Returns the volume of which the backup was taken, or else one that was restored from its backups. */
   volumeOf(backup: Entry): VolumeRecord | undefined {
-    return this.#original(backup) ?? this.#heirs.get(backup.lineage)?.[0]
+    return this.originalOf(backup) ?? this.#heirs.get(backup.lineage)?.[0]
   }
 
   /** Returns the existing volume of which the backup was taken, unless that has the name `name`. */
   renamedFrom(name: string, backup: Entry): VolumeRecord | undefined {
-    const original = this.#original(backup)
+    const original = this.originalOf(backup)
     return original && isActive(original) && original.name !== name ? original : undefined
   }
 
@@ -43,7 +43,7 @@ export class Owners {
     const project = this.#projectOf(prefix)
     const isWithin = (volume: VolumeRecord) => volume.name.startsWith(prefix)
     return backups.filter(backup => {
-      const original = this.#original(backup)
+      const original = this.originalOf(backup)
       const isFiledWithin = backup.volume.startsWith(prefix)
       // A volume that is renamed into the project brings its backups, but not another project's data.
       const wasInProject = backup.manifest?.project ?? this.#projectOf(backup.volume)
@@ -59,11 +59,12 @@ export class Owners {
 
   /** Returns the project that may read a backup, and pays for it. */
   projectOf(backup: Entry): Project | undefined {
-    const project = this.#projectOf(this.#original(backup)?.name ?? backup.volume)
+    const project = this.#projectOf(this.originalOf(backup)?.name ?? backup.volume)
     return project && this.readableWith(project.prefix, [backup]).length > 0 ? project : undefined
   }
 
-  #original(backup: Entry): VolumeRecord | undefined {
+  /** Returns the volume of which the backup was taken, unless that has been purged. */
+  originalOf(backup: Entry): VolumeRecord | undefined {
     const id = backup.manifest?.volume_id
     return id !== undefined && this.#isOwn(backup) ? this.#intact(id) : undefined
   }
