@@ -1,4 +1,5 @@
 import { Args, Flags } from '@oclif/core'
+import type { ApiClient } from '../../api/client.ts'
 import { listFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { renderList } from '../../cli/format/output.ts'
 import { backupColumns } from '../../cli/format/sites.ts'
@@ -26,7 +27,7 @@ export default class BackupList extends ShoalCommand {
     const { args, flags } = await this.parse(BackupList)
     const api = this.client(flags)
     const [target, volume] = args.where?.split('/') ?? []
-    const names = target ? [target] : (await api.call('backup_target.list')).map(one => one.name)
+    const names = target ? [target] : await targetsOf(api)
     const query = volume ? { volume } : {}
     const replies = await Promise.allSettled(
       names.map(name => api.call('backup.list', { params: { name }, query })),
@@ -44,4 +45,12 @@ export default class BackupList extends ShoalCommand {
       this.note(`${stored.length - all.length} expired backups are still stored; --all lists them`)
     if (failure) throw failure.reason
   }
+}
+
+/** Returns the names of the targets that the caller may use. A project's token may use only its own. */
+async function targetsOf(api: ApiClient): Promise<string[]> {
+  const { prefix } = await api.call('token.whoami')
+  if (prefix === undefined) return (await api.call('backup_target.list')).map(one => one.name)
+  const projects = await api.call('project.list')
+  return projects.find(one => prefix.startsWith(one.prefix))?.targets ?? []
 }

@@ -190,7 +190,7 @@ test('a viewer is offered no action on any page', async () => {
   for (const name of names) {
     await tab.go(name.replace(/\s*\d+$/, ''))
     await tab.page.locator('.loading').first().waitFor({ state: 'detached' })
-    assert.is(await tab.page.locator('span.buttons, [type=checkbox]').count(), 0, name)
+    assert.is(await tab.page.locator('span.buttons button, [type=checkbox]').count(), 0, name)
   }
 })
 

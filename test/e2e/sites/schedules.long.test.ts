@@ -87,14 +87,16 @@ test('a manual group backup is restored together, or not at all', async () => {
   await site.write('wal', Buffer.alloc(MiB), 0, noise(2, 8192))
   await site.backUp('wal', 'nas')
   await createVolume(site.api, 'wal-x', MiB)
+  const refusal = await site.run('backup restore nas/wal --group --suffix -new', exitCode.conflict)
+  const [, group] = /to restore the older one: shoal backup restore (\S+)/.exec(refusal)!
   assert.match(
-    await site.run('backup restore nas/data --group --suffix -x', exitCode.conflict),
+    await site.run(`backup restore ${group} --group --suffix -x`, exitCode.conflict),
     'exists',
   )
   assert.not((await site.api.call('volume.list')).some(one => one.name === 'data-x'))
-  await site.run('backup restore nas/wal --group --suffix -new --wait')
+  await site.run(`backup restore ${group} --group --suffix -new --wait`)
   await site.assertContent('wal-new', image)
-  await site.run('backup restore nas/wal --group --rollback --wait')
+  await site.run(`backup restore ${group} --group --rollback --wait`)
   await site.assertContent('wal', image)
 })
 
