@@ -27,6 +27,7 @@ import type { PlacementService } from '../services/cluster/planning/placement-se
 import type { Policies } from '../services/cluster/policies/policies.ts'
 import type { GrantNames } from '../services/cluster/projects/grant-names.ts'
 import type { Projects } from '../services/cluster/projects/projects.ts'
+import type { ProjectRemovals } from '../services/cluster/projects/removals.ts'
 import type { DiskReplacements } from '../services/cluster/replacement/disk-replacements.ts'
 import type { Replacements } from '../services/cluster/replacement/replacements.ts'
 import type { ClusterChanges } from '../services/cluster/settings.ts'
@@ -106,6 +107,7 @@ export interface Services extends FloatingOperations {
   diskHealth: DiskHealthMonitor
   policies: Policies
   projects: Projects
+  projectRemovals: ProjectRemovals
   projectMeter: ProjectMeter
   capacity: Capacity
   stats: Stats

@@ -47,6 +47,7 @@ export const endpoints = {
   'project.contents': 'GET /v1/projects/:name/contents',
   'project.create': 'POST /v1/projects',
   'project.set': 'POST /v1/projects/:name',
+  'project.remove': 'POST /v1/projects/:name/removal',
   'project.delete': 'DELETE /v1/projects/:name',
   'placement.plan': 'POST /v1/placement/plan',
   'placement.change': 'POST /v1/placement/changes',

@@ -4,6 +4,7 @@ import { ProjectIoSchema } from '../../common/schemas.ts'
 import { ContentsSchema } from '../../services/cluster/projects/schemas.ts'
 import { define } from '../route.ts'
 import { Model, Name, Nullable, OrNull } from './schemas.ts'
+import { TaskId } from './tasks.ts'
 
 const Limit = (description: string) =>
   Nullable(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER, description }))
@@ -105,6 +106,25 @@ export const projectRoutes = {
       reply: ProjectSchema,
     },
     ({ services, params, body }) => services.projects.set(params.name, body),
+  ),
+  'project.remove': define(
+    {
+      endpoint: 'POST /v1/projects/:name/removal',
+      needsVoter: 'no_witness',
+      summary: 'Suspend a project, and start a task that removes it with everything in it',
+      params: ByName,
+      body: Type.Object({
+        with_backups: Type.Optional(Type.Boolean({ description: 'also delete its backups' })),
+        confirm: Type.Optional(Type.String({ description: 'the name of the project' })),
+        dry_run: Type.Optional(Type.Boolean()),
+      }),
+      reply: Type.Object({
+        task: Nullable(TaskId),
+        effects: Type.Array(Type.String({ description: 'completes "This will ..."' })),
+        confirmation: Type.String({ description: 'what the request must have in confirm' }),
+      }),
+    },
+    ({ services, params, body }) => services.projectRemovals.begin(params.name, body),
   ),
   'project.delete': define(
     {

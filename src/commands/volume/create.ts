@@ -32,7 +32,8 @@ export default class VolumeCreate extends ShoalCommand {
       helpValue: 'SIZE',
     }),
     policy: Flags.string({
-      description: 'policy that protects the volume (default: the policy named default)',
+      description:
+        'policy that protects the volume (default: that of its project, or the policy named default)',
       helpValue: 'NAME',
     }),
     'block-size': Flags.string({

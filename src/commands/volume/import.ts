@@ -96,7 +96,8 @@ export default class VolumeImport extends ShoalCommand {
     }),
     'if-absent': Flags.boolean({ description: 'succeed if the volume exists, whatever it holds' }),
     policy: Flags.string({
-      description: 'policy of the volume (default: the policy named default)',
+      description:
+        'policy of the volume (default: that of its project, or the policy named default)',
       helpValue: 'NAME',
     }),
     'block-size': Flags.string({

@@ -148,7 +148,8 @@ export function buildServices(init: ServicesInit): Services {
   const members = memberServices(init)
   const disks = diskServices(init, diskHealth)
   const parts = { ...attachments, ...disks, ...transfer, ...members, movement, placement, volumes }
-  const ofTasks = taskServices(init, parts)
+  const recycleBin = new RecycleBin(cluster, usage)
+  const ofTasks = taskServices(init, { ...parts, ...space, recycleBin })
   const scrubs = async () => (await readDiskReports(cluster, peer)).scrubs()
   const services: Services = {
     ...access,
@@ -163,7 +164,7 @@ export function buildServices(init: ServicesInit): Services {
     ...monitoringServices(init, capacity, usage, ofTasks.tasks),
     volumes,
     compression: new Compression(cluster),
-    recycleBin: new RecycleBin(cluster, usage),
+    recycleBin,
     conversions: new Conversions(cluster, { spaces, seen, usage, presenceOf }),
     flattens: new Flattens(cluster, { spaces, seen }),
     snapshots,

@@ -2,7 +2,13 @@
 
 import type { Services } from '../../api/services.ts'
 import { systemRandom } from '../../common/random.ts'
+import type { Caller } from '../../common/roles.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import {
+  projectRemovalTask,
+  type RemovalContext,
+} from '../../services/cluster/projects/removal-task.ts'
+import { ProjectRemovals } from '../../services/cluster/projects/removals.ts'
 import { DiskReplacements } from '../../services/cluster/replacement/disk-replacements.ts'
 import { diskReplacementTask } from '../../services/cluster/replacement/disk-task.ts'
 import { peerReplacementTask } from '../../services/cluster/replacement/peer-task.ts'
@@ -17,8 +23,8 @@ import { type TaskView, taskView } from '../../services/cluster/tasks/task-view.
 import { Secrets } from '../../services/credentials/secrets.ts'
 
 import { backupTask } from '../../services/protection/backups/backup-task.ts'
+import { deleteProjectBackups } from '../../services/protection/backups/project-backups.ts'
 import { restoreTask } from '../../services/protection/backups/restore-task.ts'
-
 import type { ProtectionTasks } from '../../services/protection/tasks.ts'
 import type { TaskKind } from '../../services/tasks/task-kind.ts'
 import { TaskRunner } from '../../services/tasks/task-runner.ts'
@@ -41,6 +47,13 @@ type Parts = Pick<
   | 'replacements'
   | 'movement'
   | 'peerTrials'
+  | 'projects'
+  | 'recycleBin'
+  | 'exports'
+  | 'releases'
+  | 'iscsi'
+  | 'nvme'
+  | 'shares'
 >
 
 /** Creates the services of tasks. It performs no I/O. */
@@ -68,6 +81,7 @@ export function taskServices(init: ServicesInit, parts: Parts) {
     parts.peerTrials.kind,
     backupTask(init),
     restoreTask({ cluster, start: wanted => sites.restores.start(wanted) }),
+    projectRemovalTask(removalContext(cluster, parts)),
   ] as unknown as TaskKind[]
   const recorded = new RecordedTasks(cluster, kinds)
   const controlled = { ...parts, protection: sites.tasks, recorded }
@@ -79,8 +93,39 @@ export function taskServices(init: ServicesInit, parts: Parts) {
     diskReplacements: new DiskReplacements(forDisks, placement),
     imports: new Imports(forImports, selfId),
     clusterFiles,
+    projectRemovals: new ProjectRemovals(cluster, selfId),
     recordedTasks: recorded,
     taskRunner: new TaskRunner({ cluster, clock, loops, selfId, kinds }),
+  }
+}
+
+/** The caller in whose name a task passes a request on to another peer. */
+const daemon: Caller = {
+  token: null,
+  tokenHash: null,
+  ancestor: null,
+  user: 'daemon',
+  role: 'admin',
+  prefix: null,
+  via: null,
+}
+
+function removalContext(cluster: ClusterPort, parts: Parts): RemovalContext {
+  const { projects, recycleBin, exports, releases, iscsi, nvme, shares, sites } = parts
+  const neverAsked = () => Promise.reject(new Error('a forced deletion asks for no sessions'))
+  return {
+    cluster,
+    projects,
+    recycleBin,
+    deleteService: (volume, kind) =>
+      (kind === 'share' ? shares : nvme).delete(volume, true, neverAsked),
+    deleteTarget: id => exports.delete(id, true),
+    release: (volume, peer, signal) =>
+      releases.release(volume, { peer, force: true }, daemon, signal),
+    cancelJobs: volume => sites.backups.cancel(volume),
+    deleteHost: name => iscsi.deleteHost(name),
+    deleteBackups: (...args) =>
+      deleteProjectBackups({ cluster, targets: sites.targets, backups: sites.stored }, ...args),
   }
 }
 

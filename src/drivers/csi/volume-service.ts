@@ -239,9 +239,10 @@ export class VolumeService implements Methods {
    */
   async GetCapacity({ parameters }: Request<'GetCapacity'>) {
     const { policy, options } = parseParameters(parameters)
-    const name = policy ?? defaults.policyName
     const { policies, projects, raw } = await this.#api.call('capacity.show')
     const project = projects.find(one => this.#prefix.startsWith(one.prefix))
+    const only = project?.policies?.length === 1 ? project.policies[0] : undefined
+    const name = policy ?? project?.default_policy ?? only ?? defaults.policyName
     const isAllowed = project?.policies?.includes(name) ?? true
     // The default policy is created with its first volume, whose pod waits for this capacity.
     const beforeCreation =

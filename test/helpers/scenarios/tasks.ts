@@ -146,6 +146,21 @@ export const scenarios: Record<string, Scenario> = {
       },
     }
   },
+  'remove_project with an export on another peer': async (site, name) => {
+    const volume = `${name}-db`
+    await site.run(`project create ${name}`)
+    await site.run(`token create ${name} --role operator --project ${name}`)
+    await site.run(`volume create ${volume} --size 1MiB`)
+    await site.run(`export create ${volume}`)
+    return {
+      start: api => api.call('project.remove', { params: { name }, body: { confirm: name } }),
+      check: async ({ state, message }) => {
+        assert.is(state, 'done', message!)
+        assert.equal(await volumesLike(site, volume), [])
+        assert.equal(await site.api.call('project.list'), [])
+      },
+    }
+  },
   'replace_disk of a working disk': async (site, name) => {
     const old = await diskOfP2(site)
     const body = { path: join(site.dir, `${name}.disk`), size: replacedBytes, dry_run: false }

@@ -22,7 +22,7 @@ const open = /^sign_in\.(show|begin_browser|finish_browser|begin_device|poll_dev
 const adminOnly = [
   /^cluster\.(init|join|leave|token|recover.*|set|upgrade)$/,
   /^(authority\.(begin|finish|cancel)|peer\.exposure)$/,
-  /^(token\.(create|list|renew|revoke.*)|project\.(create|set|delete))$/,
+  /^(token\.(create|list|renew|revoke.*)|project\.(create|set|delete|remove))$/,
   /^(disk\.(add|check_add|replace|scan|remove)|peer\.remove)$/,
   /^(policy\.(create|delete)|volume\.(bench|recover))$/,
   /^peer\.set_access$/,

@@ -133,11 +133,33 @@ export function deleteProject({ name }: Project): Action {
     title: `Delete project ${name}`,
     role: 'admin',
     isDestructive: true,
-    description: 'Its volumes remain, without its limits.',
-    command: () => `shoal project delete ${name}`,
-    run: async client => {
-      await client.call('project.delete', { params: { name } })
-      return `Deleted project ${name}`
+    description: 'By default its volumes remain, without its limits.',
+    fields: [
+      {
+        name: 'volumes',
+        label: 'Destroy its volumes, and end its tokens and exports',
+        type: 'checkbox',
+      },
+      { name: 'backups', label: 'With the volumes, delete its backups', type: 'checkbox' },
+    ],
+    preview: async (client, form) => {
+      if (!form.isSet('volumes')) return null
+      const body = { with_backups: form.isSet('backups'), dry_run: true }
+      const { effects } = await client.call('project.remove', { params: { name }, body })
+      return `This will ${effects.join('; ')}.`
+    },
+    confirm: form => (form.isSet('volumes') ? name : null),
+    command: form =>
+      `shoal project delete ${name}${form.isSet('volumes') ? form.flags({ 'with-volumes': 'volumes', 'with-backups': 'backups' }) : ''}`,
+    run: async (client, form) => {
+      const params = { name }
+      if (!form.isSet('volumes'))
+        return client.call('project.delete', { params }).then(() => `Deleted project ${name}`)
+      await client.call('project.remove', {
+        params,
+        body: { with_backups: form.isSet('backups'), confirm: name },
+      })
+      return `Removing project ${name}`
     },
   }
 }

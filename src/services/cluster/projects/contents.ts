@@ -9,7 +9,12 @@ import {
   type PeerRecord,
 } from '../../../data/state.ts'
 import type { Project } from '../../../state/documents/projects.ts'
-import { allServices, serviceName, volumesOf } from '../../../state/exports/services.ts'
+import {
+  allServices,
+  type Service,
+  serviceName,
+  volumesOf,
+} from '../../../state/exports/services.ts'
 import { namedSchedules } from '../../../state/schedules/records.ts'
 import { volumesOfProject } from './records.ts'
 import type { ContentsSchema } from './schemas.ts'
@@ -20,6 +25,12 @@ export type ProjectContents = Static<typeof ContentsSchema>
 /** Returns whether a restricted client, or a token for one, is granted the whole project. */
 export function hasGrant({ grants }: Pick<PeerRecord, 'grants'>, { prefix }: Project): boolean {
   return (grants ?? []).some(({ scope }) => scope.type === 'prefix' && scope.prefix === prefix)
+}
+
+/** Returns the shares, NVMe exports and services that use a volume of a project. */
+export function servicesOf(state: ClusterState, project: Project): Service[] {
+  const ids = new Set(volumesOfProject(state, project).map(one => one.id))
+  return allServices(state).filter(one => volumesOf(one).some(id => ids.has(id)))
 }
 
 /** Returns what belongs to a project. `groups` may sign in to it. */
@@ -36,12 +47,13 @@ export function contentsOf(
   const targets = state.iscsi.targets.filter(one => ids.has(one.volume))
   const isUsed = (one: (typeof volumes)[number]) =>
     isAttached(one) || targets.some(target => target.volume === one.id)
-  const services = allServices(state).filter(one => volumesOf(one).some(id => ids.has(id)))
   return {
     volumes: names(volumes.filter(isActive)),
     deleted_volumes: names(volumes.filter(isRecycled)),
     in_use: [...new Set(names([...volumes, ...readers].filter(isUsed)))],
-    services: services.map(one => serviceName(state, one)).sort(),
+    services: servicesOf(state, project)
+      .map(one => serviceName(state, one))
+      .sort(),
     mirrors: names(state.sites.mirrors.filter(one => one.volumes.some(id => ids.has(id)))),
     schedules: names(namedSchedules(state).filter(one => one.project === project.name)),
     tokens: names(state.api_tokens.filter(one => isOwn(one.scope?.prefix))),

@@ -5,6 +5,7 @@ import type { DocumentWrite } from '../../../data/command.ts'
 import { Collection } from '../../../data/documents.ts'
 import { requireUpgrade } from '../../../data/level.ts'
 import { type ClusterState, policyName, snapshotsOf } from '../../../data/state.ts'
+import type { Write } from '../../../data/transaction.ts'
 import { backupUsages } from '../../../state/documents/backup-records.ts'
 import { type ProjectIo, projectIo, unlimitedIo } from '../../../state/documents/project-io.ts'
 import {
@@ -28,6 +29,7 @@ import {
   roomOf,
   volumesOfProject,
 } from './records.ts'
+import { refuseIfRemoving } from './removals.ts'
 
 /** The limits of a project, with its policies and images given by name instead of ID. */
 type NamedLimits = Omit<ProjectLimits, 'policies'> &
@@ -121,10 +123,13 @@ export class Projects {
 
   /** Changes the given limits. One may be lower than the current use. @throws ShoalError `not_found`. */
   async set(name: string, limits: Partial<NamedLimits>): Promise<ProjectView> {
-    return this.#cluster.change(state => ({
-      writes: limitWrites(state, findProject(state, name), limits),
-      reply: ({ state }) => viewOf(state, findProject(state, name)),
-    }))
+    return this.#cluster.change(state => {
+      refuseIfRemoving(state, name)
+      return {
+        writes: limitWrites(state, findProject(state, name), limits),
+        reply: ({ state }) => viewOf(state, findProject(state, name)),
+      }
+    })
   }
 
   /**
@@ -134,18 +139,24 @@ export class Projects {
    */
   async delete(name: string): Promise<void> {
     await this.#cluster.change(state => {
-      const project = findProject(state, name)
-      const expired = state.api_tokens.filter(
-        one => one.scope?.prefix.startsWith(project.prefix) && one.expires_ms <= state.time_ms,
-      )
-      return [
-        ...expired.map(one => ({ type: 'revoke_api_token', name: one.name }) as const),
-        projects.write(state, name, undefined),
-        projectSpaces.write(state, name, undefined),
-        projectIo.write(state, project.prefix, undefined),
-        ...recordLeftovers(state, project, this.#groupsOf),
-      ]
+      refuseIfRemoving(state, name)
+      return this.deletion(state, name)
     })
+  }
+
+  /** Returns the writes of `delete`. */
+  deletion(state: ClusterState, name: string): Write[] {
+    const project = findProject(state, name)
+    const expired = state.api_tokens.filter(
+      one => one.scope?.prefix.startsWith(project.prefix) && one.expires_ms <= state.time_ms,
+    )
+    return [
+      ...expired.map(one => ({ type: 'revoke_api_token', name: one.name }) as const),
+      projects.write(state, name, undefined),
+      projectSpaces.write(state, name, undefined),
+      projectIo.write(state, project.prefix, undefined),
+      ...recordLeftovers(state, project, this.#groupsOf),
+    ]
   }
 
   /**
