@@ -76,7 +76,11 @@ test('commands in a message are found, and names keep their case', () => {
     commands('on p1: shoal disk show 1 gives the cause; if lost: shoal disk remove 1 --force'),
     ['shoal disk show 1', 'shoal disk remove 1 --force'],
   )
-  for (const text of ['db has no snapshots', 'backup is attached on p1'])
+  for (const text of [
+    'db has no snapshots',
+    'staging no longer has the ID 2',
+    'backup is attached on p1',
+  ])
     assert.is(sentence(text), text)
   assert.equal(['peer p3 is down', 'p3 is down', 'shoal df shows it'].map(sentence), [
     'Peer p3 is down',

@@ -26,9 +26,9 @@ export function counted(count: number, noun: string): string {
 const plainStart = new RegExp(
   '^(?:(?:the|an?|this|that|these|there|it|its|no|not|nothing|none|only|all|every|each|one|some|another|' +
     'cannot|if|to|on|in|at|for|with|without|invalid|unknown|missing|use|check|choose|retry|wait|run|add|' +
-    'create|delete|remove|list|see|set|have|try|[a-z]+(?:ing|ed))[ ,]|' +
+    'create|delete|remove|list|see|set|have|try)[ ,]|' +
     '(?:volume|snapshot|peer|disk|policy|project|backup|target|mirror|share|service|export|host|token|' +
-    'schedule|cluster|task|alert|writes|data)s? (?!(?:is|was|has|does|cannot|already)\\b))',
+    'schedule|cluster|task|alert|writes|data|[a-z]+ing|[a-z]+ed)s? (?!(?:no|is|was|has|does|cannot|already)\\b))',
 )
 
 /** Capitalizes a message, unless it starts with a command or with what may be a name. */
