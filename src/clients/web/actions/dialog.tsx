@@ -1,6 +1,6 @@
 // The buttons that offer actions, and the modal form that runs one. The shell renders the dialog, so
 // that it outlives the row from which it was opened.
-import type { ComponentChildren } from 'preact'
+import { type ComponentChildren, isValidElement } from 'preact'
 import { useEffect, useId, useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { ShownObjects } from '../../../api/shown-objects.ts'
 import { ShoalError } from '../../../common/errors.ts'
@@ -225,7 +225,10 @@ function usePreview({ preview, fields = [] }: Action, values: Record<string, str
     let isCurrent = true
     const check = async () => {
       const outcome = await preview(client, new Form(values, initialValues(fields))).then(
-        content => ({ content }),
+        // A check may return the reply of its dry run, which would break the rendering of the form.
+        content => ({
+          content: typeof content === 'string' || isValidElement(content) ? content : null,
+        }),
         error => ({ error }),
       )
       if (isCurrent) setLast({ values, ...outcome })

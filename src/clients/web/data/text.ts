@@ -26,7 +26,7 @@ export function counted(count: number, noun: string): string {
 const plainStart = new RegExp(
   '^(?:(?:the|an?|this|that|these|there|it|its|no|not|nothing|none|only|all|every|each|one|some|another|' +
     'cannot|if|to|on|in|at|for|with|without|invalid|unknown|missing|use|check|choose|retry|wait|run|add|' +
-    'create|delete|remove|list|see|set|have|try)[ ,]|' +
+    'create|delete|remove|list|look|see|set|have|try)[ ,]|' +
     '(?:volume|snapshot|peer|disk|policy|project|backup|target|mirror|share|service|export|host|token|' +
     'schedule|cluster|task|alert|writes|data|[a-z]+ing|[a-z]+ed)s? (?!(?:no|is|was|has|does|cannot|already)\\b))',
 )
