@@ -635,7 +635,7 @@ export type Command =
     }
   | {
       /**
-       * Permanently bars a voter that lost its Raft log from voting under this ID. Only the leader
+       * Bars a voter that lost its Raft log from voting, until it has rebuilt the log. Only the leader
        * may propose it.
        */
       type: 'never_vote'
@@ -1809,6 +1809,12 @@ export type Command =
       disk: DiskId
       /** The new class. */
       class: DiskClass
+    }
+  | {
+      /** Lets a peer that has rebuilt its lost Raft log become a voter again. Idempotent. */
+      type: 'restore_vote'
+      /** The peer that has rebuilt its log. */
+      peer: PeerId
     }
 
 /** A compare-and-set of one document. */

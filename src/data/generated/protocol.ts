@@ -1791,7 +1791,7 @@ export type StateView = {
   given_up: Array<DiskId>
   /** The peers that are or were voters. */
   voted?: Array<PeerId>
-  /** The peers that lost their consensus log and must never vote again. */
+  /** The peers that lost their consensus log and must not vote until they have rebuilt it. */
   never_vote: Array<PeerId>
   /** The disks that have not returned since the cluster was restored from its disks. */
   missing: Array<DiskId>

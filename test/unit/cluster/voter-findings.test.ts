@@ -38,12 +38,12 @@ voters('a single voter is a warning while further voters are about to be added',
   assert.not.ok(withoutThird.some(one => one.code === 'single_voter'))
 })
 
-voters('the advice for a lost log also works in a cluster of three', () => {
+voters('a lost log needs no step of the operator, also in a cluster of three', () => {
   const [lost, single] = of(state => {
     state.never_vote = [3]
     state.voters = [1]
   })
-  assert.match(lost!.next, /peer drain p3.*peer remove p3 --allow-degraded.*add its disks/)
+  assert.match(lost!.next, /by itself.*p3 runs/)
   assert.not.match(`${single!.message} ${single!.next}`, 'third peer')
 })
 

@@ -277,6 +277,8 @@ pub enum Mutant {
     LongLeasesForgotten,
     /// A voter that lost its log votes again.
     LostLogVotes,
+    /// A peer that lost its log asks for its vote without rebuilding the log (rule 61).
+    VoteRestoredWithoutLog,
     /// A head is granted without checking the attachment's generation or peer.
     GenerationUnchecked,
     /// A peer uses a renewed lease before its cluster state shows which of its volumes were given
@@ -718,7 +720,7 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 278] = [
+    pub const ALL: [Self; 279] = [
         Self::AbsentRolledAsZero, Self::ChildWithoutWatermark, Self::OldMappingAccepted, Self::SplitWithoutDrain,
         Self::RecoveryZeroesVolume, Self::SplitNotAdopted, Self::ClearOverBase, Self::ExtentsOfTopOnly,
         Self::DiscardHidesLaterWrite, Self::FailedDiscardEmptiesExtent, Self::FlattenSkipsDiscardedExtent,
@@ -748,7 +750,8 @@ impl Mutant {
         Self::NewLogBelowOld, Self::LateStoreEvicted, Self::ReopenedWithoutRecovery, Self::PurgeReportedOnce,
         Self::IdlePeerEvicted, Self::AdoptedDiskKept, Self::FormerOwnerTrusted, Self::LeaseUnconfirmed,
         Self::OlderLeasesForgotten, Self::ReadLeaseNotAwaited, Self::StoppedClockTrusted, Self::ReadsUnderSession,
-        Self::LongLeasesForgotten, Self::LostLogVotes, Self::GenerationUnchecked, Self::GrantBeforeState,
+        Self::LongLeasesForgotten, Self::LostLogVotes, Self::VoteRestoredWithoutLog,
+        Self::GenerationUnchecked, Self::GrantBeforeState,
         Self::HealthyVoterRemovedFirst, Self::DeletedLayerKept, Self::OrphanedHeadsKept, Self::ClonesNotReconciled,
         Self::LostBlockOverwritesData, Self::EpochsNotSkipped, Self::IdsNotSkipped, Self::StaleReplicaTrusted,
         Self::EvictionWithoutProbe, Self::ReformattedStoreAdmitted, Self::CrcWithoutAddress, Self::ReplicaNotVerified,

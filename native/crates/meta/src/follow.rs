@@ -6,7 +6,7 @@ use bytes::Bytes;
 use shoal_state::ClusterState;
 use shoal_state::codec::{DecodeError, codec_enum, codec_struct};
 
-use crate::log_store::{LogEntry, LogStore};
+use crate::log_store::{LogEntry, LogStore, Position, Snapshot};
 use crate::machine::{AppliedEntry, Effect, StateMachine};
 use crate::raft::{Fatal, RaftNode};
 
@@ -81,6 +81,8 @@ pub struct Followed {
 #[derive(Debug, Default)]
 pub struct Follower {
     machine: Option<StateMachine>,
+    /// The position of the last entry that it has applied. A snapshot does not state its term.
+    last_entry: Option<Position>,
 }
 
 /// Builds a voter's reply to `request`, or returns `None` if `node` has no state yet.
@@ -104,12 +106,19 @@ pub fn build_reply<S: LogStore>(node: &RaftNode<S>, request: FollowRequest) -> O
 impl Follower {
     /// Starts from `state`. Without one, the first reply is a snapshot.
     pub fn new(state: Option<ClusterState>) -> Self {
-        Self { machine: state.map(StateMachine::new) }
+        Self { machine: state.map(StateMachine::new), last_entry: None }
     }
 
     /// Returns the state, once there is one.
     pub fn state(&self) -> Option<&ClusterState> {
         self.machine.as_ref().map(StateMachine::state)
+    }
+
+    /// Returns the state as the snapshot of a Raft log, or `None` unless an entry has led to it.
+    pub fn to_snapshot(&self) -> Option<Snapshot> {
+        let state = self.state()?;
+        let at = self.last_entry.filter(|at| at.index == state.index())?;
+        Some(Snapshot { at, voters: state.voters().clone(), state: state.encode().into() })
     }
 
     /// Consumes the follower and returns its state.
@@ -172,6 +181,7 @@ impl Follower {
         let mut followed = Followed::default();
         for entry in entries.into_iter().skip_while(|entry| entry.index <= applied) {
             let index = entry.index;
+            self.last_entry = Some(Position { index, term: entry.term });
             let effect = machine.apply(entry);
             if let Effect::Command(applied) =
                 effect.map_err(|error| Fatal::UnknownCommand { index, error })?

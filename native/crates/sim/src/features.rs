@@ -118,6 +118,8 @@ pub struct Features {
     /// Heads combine partial writes and skip the extents that they have discarded, as those of a peer
     /// do. Clients send more of both kinds of requests.
     pub(crate) shortcuts: bool,
+    /// A voter that has lost its log rebuilds it, and votes again.
+    pub(crate) rebuilt_logs: bool,
     /// Members do not verify their replicas after a start (rule 34). This only serves to detect
     /// mutants, because the resync of that rule repairs much of what they leave behind.
     pub(crate) no_verification: bool,
@@ -157,7 +159,7 @@ impl Features {
         WORKLOADS[self.workload].1
     }
 
-    fn additions(&mut self) -> [(&'static str, &mut bool); 24] {
+    fn additions(&mut self) -> [(&'static str, &mut bool); 25] {
         [
             ("calm", &mut self.calm),
             ("liveness", &mut self.liveness),
@@ -183,6 +185,7 @@ impl Features {
             ("restores", &mut self.restores),
             ("lanes", &mut self.lanes),
             ("shortcuts", &mut self.shortcuts),
+            ("rebuilt-logs", &mut self.rebuilt_logs),
         ]
     }
 

@@ -308,6 +308,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::FlattenSkipsDiscardedExtent,
     Mutant::CombinedWriteIgnoresError,
     Mutant::LongLeasesForgotten,
+    Mutant::VoteRestoredWithoutLog,
     Mutant::DeadVoterRemovedLast,
     Mutant::CurrentReplicaIgnored,
     Mutant::ReformatWithoutSources,

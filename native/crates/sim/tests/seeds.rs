@@ -212,7 +212,7 @@ fn failed_stores_are_reopened_without_a_restart() {
 
 #[test]
 fn seeds_with_read_leases_and_partial_passes_pass() {
-    run_seeds("snapshots,read-leases,partial-passes", sample(1..2, 200));
+    run_seeds("snapshots,read-leases,partial-passes,rebuilt-logs", sample(1..2, 200));
 }
 
 #[test]

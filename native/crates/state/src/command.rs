@@ -421,12 +421,15 @@ commands! {
         settings: Settings,
     } => cluster.maintenance.set_settings(*settings);
 
-    /// Permanently bars a voter that lost its Raft log from voting under this ID. Only the leader
+    /// Bars a voter that lost its Raft log from voting, until it has rebuilt the log. Only the leader
     /// may propose it.
     38 => NeverVote {
         /// The voter that lost its log.
         peer: PeerId,
-    } => cluster.maintenance.never_vote(&mut cluster.journal, &cluster.peers, *peer);
+    } => {
+        let level = cluster.level();
+        cluster.maintenance.never_vote(&mut cluster.journal, &cluster.peers, *peer, level)
+    };
 
     /// Records a clean shutdown. Unless the peer is idle, its disks are first evicted from the PGs that have
     /// enough other replicas. It counts as down until it returns.
@@ -1556,6 +1559,12 @@ commands! {
         /// The new class.
         class: crate::DiskClass,
     } => cluster.disks.set_disk_class(&mut cluster.journal, *disk, *class);
+
+    /// Lets a peer that has rebuilt its lost Raft log become a voter again. Idempotent.
+    940 since 5 => RestoreVote {
+        /// The peer that has rebuilt its log.
+        peer: PeerId,
+    } => cluster.maintenance.restore_vote(&mut cluster.journal, &cluster.peers, *peer);
 }
 
 impl Command {

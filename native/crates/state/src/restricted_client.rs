@@ -165,6 +165,7 @@ impl<'a> Needs<'a> {
             | CreateVolume { .. } | ResizeVolume { .. } | RenameVolume { .. } | DeleteVolume { .. } | PurgeDone { .. } | TakeHead { .. }
             | ReleaseHead { .. } | CreateToken { .. } | UseToken { .. } | RevokeToken { .. } | RecordEvent { .. } | SetMovement { .. }
             | SetPolicyPlacement { .. } | SetDiskLabels { .. } | SetSettings { .. } | NeverVote { .. } | LeavePeer { .. }
+            | RestoreVote { .. }
             | ReturnPeer { .. } | GiveUpDisks { .. } | TakeBackDisks { .. } | PgPromote { .. } | SetFillFactors { .. }
             | SetMoveRates { .. } | GrowPolicy { .. } | ReturnDisk { .. } | SetPolicyGrowth { .. } | SetLongestLease { .. }
             | ReportReplicas { .. } | CloseInventory { .. } | RequestScrub { .. } | RecordScrubResult { .. } | RecordLostBlocks { .. }

@@ -114,7 +114,7 @@ pub struct StateView {
     #[serde(default)]
     #[ts(as = "Option<BTreeSet<PeerId>>", optional)]
     pub voted: BTreeSet<PeerId>,
-    /// The peers that lost their consensus log and must never vote again.
+    /// The peers that lost their consensus log and must not vote until they have rebuilt it.
     pub never_vote: BTreeSet<PeerId>,
     /// The disks that have not returned since the cluster was restored from its disks.
     pub missing: BTreeSet<DiskId>,

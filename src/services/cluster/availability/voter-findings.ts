@@ -3,6 +3,7 @@
 // unnecessary `cluster recover` splits the cluster.
 
 import type { Finding } from '../../../common/finding.ts'
+import { isUpgraded, levelAdvice } from '../../../data/level.ts'
 import type { Address } from '../../../data/state.ts'
 import { type ClusterState, hasMissingDisks, peerName } from '../../../data/state.ts'
 import { type Liveness, reachAdvice } from '../liveness.ts'
@@ -228,21 +229,11 @@ function lostLogFindings(state: ClusterState): Finding[] {
     .map(id => ({
       health: 'warn' as const,
       code: 'voter_lost_log',
-      message: `${peerName(state, id)} lost its consensus log: it still serves I/O but can no longer vote`,
-      next: restoreVoteAdvice(peerName(state, id)),
+      message: `${peerName(state, id)} lost its consensus log: it still serves I/O, but cannot vote until it has rebuilt the log`,
+      next: isUpgraded(state)
+        ? `it does that by itself; if this persists, check that ${peerName(state, id)} runs, and its system disk`
+        : levelAdvice,
     }))
-}
-
-/**
- * Returns the steps by which a peer regains its vote. A plain removal is refused while the peer
- * holds data, and a drain needs a spare peer.
- */
-function restoreVoteAdvice(name: string): string {
-  return (
-    `to restore its vote: shoal peer drain ${name}, then shoal peer remove ${name}; if no other ` +
-    `peer can take its replicas: shoal peer remove ${name} --allow-degraded; then on ${name}: ` +
-    'shoal cluster leave, shoal cluster join, and add its disks again'
-  )
 }
 
 /** Points out a single voter. With two peers and no tie-breaker this is expected, so the health stays `ok`. */

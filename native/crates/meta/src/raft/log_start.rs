@@ -126,3 +126,12 @@ pub fn compact_to(log: &mut impl LogStore, snapshot: &Snapshot) -> Result<(), Lo
     let commit = hard_state.commit.max(snapshot.at.index);
     log.replace(snapshot, HardState { commit, ..hard_state }, snapshot.at, &entries)
 }
+
+/// Replaces the log of a peer that is no Raft member with `snapshot`, a committed state that is newer
+/// than the log. A vote in the snapshot's term or a later one is kept.
+pub fn restart_from(log: &mut impl LogStore, snapshot: &Snapshot) -> Result<(), LogError> {
+    let own = log.load()?.hard_state;
+    let Position { index: commit, term } = snapshot.at;
+    let (term, vote) = if own.term >= term { (own.term, own.vote) } else { (term, 0) };
+    log.replace(snapshot, HardState { term, vote, commit }, snapshot.at, &[])
+}

@@ -22,7 +22,7 @@ mod rebuild;
 pub use admit::Refused;
 pub use config::RaftConfig;
 pub use log_start::{LogStart, OutdatedFiles};
-pub(crate) use log_start::{check_snapshot, compact_to};
+pub(crate) use log_start::{check_snapshot, compact_to, restart_from};
 pub use message::{MESSAGE_BYTES_MAX, MessageKind, RaftMessage};
 pub use node::{Effects, Fatal, NotProposed, RaftNode};
 pub use node::{bootstrap, bootstrap_recovered, committed_state};

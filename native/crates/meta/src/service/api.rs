@@ -32,6 +32,9 @@ pub struct ServiceConfig {
     /// Whether read leases are used. All peers must agree, so only the simulator clears it, for the seeds
     /// that were recorded without them.
     pub has_read_leases: bool,
+    /// Whether this peer rebuilds a lost log, in order to vote again. Only the simulator clears it, for the
+    /// seeds that were recorded without that.
+    pub rebuilds_lost_log: bool,
 }
 
 impl ServiceConfig {
@@ -49,6 +52,7 @@ impl ServiceConfig {
             report_age_ms: 5_000,
             manages_voters: true,
             has_read_leases: true,
+            rebuilds_lost_log: true,
         }
     }
 }

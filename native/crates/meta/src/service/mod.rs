@@ -518,7 +518,7 @@ impl<S: LogStore> MetaService<S> {
         duty(leadership, &mut OwnPeer { cx, clock, proposals })
     }
 
-    /// Proposes an event about a new fault of the log, if there is one.
+    /// Proposes the record of a new fault of the log or of its repair, if there is one.
     fn report_log_fault(&mut self) -> Result<(), Fatal> {
         let Some(command) = self.local_log.take_report() else { return Ok(()) };
         let id = self.cx.outbox.fresh_id();

@@ -186,6 +186,7 @@ impl Context {
         let mut config = ServiceConfig::new(id_of(peer), nonce, seed);
         // The timeouts keep their production ratios to the lease duration.
         config.lease_ms = lease_ms;
+        config.rebuilds_lost_log = self.plan.scenario.rebuilds_logs;
         config.has_read_leases = self.plan.has_read_leases;
         if !self.plan.has_read_leases {
             // The recorded seeds without read leases depend on the plain election timeout.

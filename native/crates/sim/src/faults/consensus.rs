@@ -21,7 +21,7 @@ pub struct LogLosses {
 }
 
 impl LogLosses {
-    /// Destroys the log of one voter while all voters are up. That voter must never vote again.
+    /// Destroys the log of one voter while all voters are up. That voter must not vote without it.
     pub fn fault_lost_log(&mut self, cluster: &mut SimCluster, cx: &mut Context) -> bool {
         let voters = cx.voters();
         let all_up = voters.iter().all(|p| cx.peers[*p].alive);
@@ -41,7 +41,11 @@ impl LogLosses {
         let none_barred = |s: &ClusterState| {
             s.voters().voters.iter().all(|p| !s.maintenance().never_vote.contains(p))
         };
-        let known = cx.newest(|s| s.maintenance().never_vote.len() as u64).unwrap_or(0);
+        let losses = |s: &ClusterState| {
+            let rebuilt = s.events().iter().filter(|event| event.code == "vote_restored").count();
+            (s.maintenance().never_vote.len() + rebuilt) as u64
+        };
+        let known = cx.newest(losses).unwrap_or(0);
         let may = voters.len() >= 3 && full && cx.newest(none_barred) == Some(true);
         may && self.count < LOST_LOGS_MAX && self.count == known
     }

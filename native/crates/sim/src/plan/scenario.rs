@@ -18,6 +18,8 @@ pub struct Scenario {
     pub view_resend_percent: u64,
     /// Whether production metadata services keep the cluster state instead of the oracle.
     pub services: bool,
+    /// The addition `rebuilt-logs`.
+    pub rebuilds_logs: bool,
     /// Whether the operator leaves fenced devices in place during healing.
     pub keep_fenced_devices: bool,
     /// If set, PGs move between disks, and a disk that is down for this long is rebuilt elsewhere.
@@ -114,6 +116,7 @@ impl Default for Scenario {
             view_delivery_percent: 80,
             view_resend_percent: 25,
             services: false,
+            rebuilds_logs: false,
             keep_fenced_devices: false,
             rebuild_after_us: None,
             recovers: false,

@@ -55,8 +55,8 @@ pub struct Maintenance {
     pub given_up: BTreeSet<DiskId>,
     /// Peers that are or were voters, and so may have cast votes.
     pub voted: BTreeSet<PeerId>,
-    /// Peers that lost their Raft log after having been voters. They must never vote again under
-    /// the same ID.
+    /// Peers that lost their Raft log after having been voters. They must not vote until they have
+    /// rebuilt it.
     pub never_vote: BTreeSet<PeerId>,
     /// The zone that continues when the link between two equally able zones fails.
     pub preferred_zone: Option<String>,

@@ -49,17 +49,36 @@ impl Maintenance {
         journal: &mut Journal,
         peers: &Peers,
         id: PeerId,
+        level: u32,
     ) -> Outcome {
         let name = peers.peer(id)?.name.clone();
         if self.never_vote.insert(id) {
-            let message =
-                format!("{name} lost its consensus log and can never vote again under this ID");
+            let effect = if level >= 5 {
+                "cannot vote until it has rebuilt it"
+            } else {
+                "can never vote again under this ID"
+            };
+            let message = format!("{name} lost its consensus log and {effect}");
             journal.push_event(
                 Severity::Error,
                 "voter_lost_log",
                 message,
                 format!("peer {}", id.0),
             );
+        }
+        Ok(Applied::Done)
+    }
+
+    pub(crate) fn restore_vote(
+        &mut self,
+        journal: &mut Journal,
+        peers: &Peers,
+        id: PeerId,
+    ) -> Outcome {
+        let name = &peers.peer(id)?.name;
+        if self.never_vote.remove(&id) {
+            let message = format!("{name} has rebuilt its consensus log, and may vote again");
+            journal.push_event(Severity::Info, "vote_restored", message, format!("peer {}", id.0));
         }
         Ok(Applied::Done)
     }

@@ -50,6 +50,7 @@ pub fn every_command() -> Vec<Command> {
         vec![crate::batches::batch(cache_commands())],
         vec![Command::BeginBranch { peer: PeerId(1), wall_ms: 3_000 }],
         vec![Command::SetDiskClass { disk: DiskId(4), class: DiskClass::Hdd }],
+        vec![Command::RestoreVote { peer: PeerId(3) }],
     ]
     .concat()
 }

@@ -1,12 +1,13 @@
 //! Tests of automatic voter management and of leadership transfers.
 
+use shoal_engine::mutants::{self, Mutant};
 use shoal_state::fixture::seeds;
 use shoal_state::{Applied, Command, ConfChange, MemberState, fixture};
 use shoal_types::PeerId;
 use shoal_types::rng::SeededRng;
 
 use super::cluster::TestCluster;
-use crate::log_store::MemDir;
+use crate::log_store::{DirLog, LogStore, MemDir};
 use crate::service::{Output, ServiceMessage};
 
 pub fn managed_cluster(seed: u64, peers: u64) -> TestCluster {
@@ -179,22 +180,64 @@ fn replaced_voters_with_their_old_logs_elect_no_leader() {
     cluster.compare();
 }
 
+fn lose_log(cluster: &mut TestCluster, peer: u64) {
+    cluster.stop(peer);
+    cluster.dirs.insert(peer, MemDir::new());
+    cluster.start(peer);
+}
+
+fn is_barred(cluster: &TestCluster, peer: u64) -> bool {
+    cluster.state(1).maintenance().never_vote.contains(&PeerId(peer))
+}
+
 #[test]
-fn a_voter_that_lost_its_log_is_replaced_permanently() {
+fn a_voter_that_lost_its_log_is_replaced() {
     let mut cluster = managed_cluster(2, 4);
     wait_for_voters(&mut cluster, &[1, 2, 3]);
-    cluster.stop(3);
-    cluster.dirs.insert(3, MemDir::new());
-    cluster.start(3);
-    wait_for_voters(&mut cluster, &[1, 2, 4]);
-    assert!(cluster.state(4).maintenance().never_vote.contains(&PeerId(3)));
+    lose_log(&mut cluster, 3);
+    cluster.run_until("barred", |c| is_barred(c, 3));
+    cluster.run_until("rebuilt", |c| !is_barred(c, 3) && voters(c).len() == 3);
     cluster.run_ms(6_000);
-    assert!(cluster.services[&3].node().is_none(), "it follows");
+    assert_eq!(voters(&cluster).len(), 3);
     cluster.compare();
 }
 
 #[test]
-fn a_former_voter_that_lost_its_log_does_not_become_a_learner() {
+fn a_voter_of_three_that_lost_its_log_votes_again_each_time() {
+    let mut cluster = managed_cluster(2, 3);
+    wait_for_voters(&mut cluster, &[1, 2, 3]);
+    for _ in 0..2 {
+        lose_log(&mut cluster, 3);
+        cluster.run_until("barred", |c| is_barred(c, 3));
+        cluster.run_until("a vote", |c| !is_barred(c, 3) && voters(c) == [1, 2, 3]);
+        cluster.run_ms(1_000);
+    }
+    cluster.stop(1);
+    cluster.ok(2, Command::AddPeer { peer: fixture::new_peer(50) });
+    cluster.compare();
+}
+
+/// With an empty log, the peer would vote for a candidate that lacks committed entries (rule 61).
+#[test]
+fn a_vote_is_restored_only_with_a_log_that_includes_the_bar() {
+    let has_rebuilt_log = |mutant| {
+        mutants::enable(mutant);
+        let mut cluster = managed_cluster(2, 3);
+        wait_for_voters(&mut cluster, &[1, 2, 3]);
+        lose_log(&mut cluster, 3);
+        let lost_at = cluster.state(1).index();
+        cluster.run_until("barred", |c| is_barred(c, 3));
+        cluster.run_until("lifted", |c| !is_barred(c, 3));
+        mutants::enable(None);
+        let log = DirLog::open(cluster.dirs[&3].copy(), fixture::genesis().cluster_id, 3).peek();
+        log.snapshot.is_some_and(|one| one.at.index > lost_at && log.hard_state.term >= one.at.term)
+    };
+    assert!(has_rebuilt_log(None));
+    assert!(!has_rebuilt_log(Some(Mutant::VoteRestoredWithoutLog)));
+}
+
+#[test]
+fn a_former_voter_that_lost_its_log_rebuilds_it_before_it_replaces_a_voter() {
     let mut cluster = managed_cluster(2, 4);
     wait_for_voters(&mut cluster, &[1, 2, 3]);
     let settings = shoal_state::Settings { replace_voter_after_ms: 3_000, ..Default::default() };
@@ -205,9 +248,13 @@ fn a_former_voter_that_lost_its_log_does_not_become_a_learner() {
     cluster.start(2);
     cluster.run_ms(2_000);
     cluster.stop(3);
-    cluster.run_ms(15_000);
-    assert!(cluster.state(1).maintenance().never_vote.contains(&PeerId(2)));
-    assert_eq!(voters(&cluster), [1, 3, 4], "no replacement is available");
+    wait_for_voters(&mut cluster, &[1, 2, 4]);
+    cluster.run_ms(1_000);
+    let own = cluster.state(1).events().iter().filter(|event| event.subject == "peer 2");
+    let codes: Vec<&str> = own.map(|event| event.code.as_str()).collect();
+    let at = |code| codes.iter().rposition(|one| *one == code).expect(code);
+    assert!(at("voter_lost_log") < at("vote_restored"), "{codes:?}");
+    assert!(at("vote_restored") < at("voter_added"), "{codes:?}");
 }
 
 /// The learner never receives its removal, and Raft does not make it notice that it has no leader.

@@ -2,19 +2,24 @@
 //! peer is removed, and handles its failures.
 //!
 //! A peer without a usable log continues without voting. Its disks and heads do not need the log,
-//! and nothing was acknowledged that was not durable.
+//! and nothing was acknowledged that was not durable. A peer that has lost its log rebuilds it from a
+//! later state, and may then vote again (rule 61).
 
 use shoal_state::{ClusterState, Command, Severity, level};
 use shoal_types::{PeerId, mutant};
 
 use crate::follow::Follower;
 use crate::log_store::{LogError, LogStore};
-use crate::raft::{Fatal, LogStart, RaftNode, check_snapshot, committed_state, compact_to};
+use crate::raft::{
+    Fatal, LogStart, RaftNode, check_snapshot, committed_state, compact_to, restart_from,
+};
 use crate::service::context::Context;
 use crate::service::{Output, ServiceMessage};
 
 /// The interval between attempts to reopen a log that could not be written.
 const REOPEN_MS: u64 = 10_000;
+/// The cluster level that has [`Command::RestoreVote`].
+const RESTORED_VOTE_LEVEL: u32 = 5;
 
 /// What the service knows about its Raft log, apart from the running node.
 pub struct LocalLog<S> {
@@ -24,11 +29,13 @@ pub struct LocalLog<S> {
     /// Whether the Raft log holds no vote or entry, because it never had one or because it lost
     /// them.
     is_empty: bool,
-    /// Whether this peer has voted and lost its log. It must not vote again under this ID.
+    /// Whether this peer has voted and lost its log. It must not vote until it has rebuilt the log.
     is_lost: bool,
+    /// The earliest time of the next attempt to rebuild a lost log.
+    rebuild_due_ms: u64,
     /// The incarnation and last index of the log at startup, if this peer was the only voter.
     sole_voter_end: Option<(u64, u64)>,
-    /// The event about a new fault, which the service has yet to propose.
+    /// The event about a new fault, or the request for a vote, which the service has yet to propose.
     report: Option<Command>,
 }
 
@@ -48,10 +55,18 @@ impl<S: LogStore> LocalLog<S> {
         let fault = None;
         let sole_voter_end = None;
         let report = None;
-        Self { closed, fault, is_empty: true, is_lost: false, sole_voter_end, report }
+        Self {
+            closed,
+            fault,
+            is_empty: true,
+            is_lost: false,
+            rebuild_due_ms: 0,
+            sole_voter_end,
+            report,
+        }
     }
 
-    /// Returns the command that records a new fault of the log, once.
+    /// Returns the command that records a new fault of the log or its repair, once.
     pub fn take_report(&mut self) -> Option<Command> {
         self.report.take()
     }
@@ -162,8 +177,7 @@ impl<S: LogStore> LocalLog<S> {
         let incarnation = state.incarnation();
         let may_forget = self.is_empty;
         mutant!(LostLogVotes => let may_forget = false);
-        // A peer that has forgotten its vote could vote twice in one term, so it must never vote
-        // again under this ID.
+        // A peer that has forgotten its vote could vote twice in one term.
         let forgot = may_forget && state.maintenance().voted.contains(&peer);
         self.is_lost = cx.replica.node.is_none() && (votes || learns) && forgot;
         self.fault.take_if(|_| !learns && !votes);
@@ -181,7 +195,38 @@ impl<S: LogStore> LocalLog<S> {
         {
             self.open(cx, log, incarnation)?;
         }
+        if has_lease {
+            self.rebuild_if_barred(cx);
+        }
         Ok(())
+    }
+
+    /// Rebuilds a lost log from the followed state, and asks the leader to lift the bar (rule 61). The
+    /// caller must hold a lease, which proves that the bar is not that of an earlier loss.
+    fn rebuild_if_barred(&mut self, cx: &Context<S>) {
+        let peer = cx.config.peer;
+        let (Some(state), Some(log)) = (cx.replica.follower.state(), &mut self.closed) else {
+            return;
+        };
+        let is_barred = state.maintenance().never_vote.contains(&peer);
+        let may_ask = cx.config.rebuilds_lost_log && state.level() >= RESTORED_VOTE_LEVEL;
+        let is_due = cx.now_ms() >= self.rebuild_due_ms;
+        if !is_barred || state.voters().contains(peer) || !may_ask || !is_due {
+            return;
+        }
+        let Some(snapshot) = cx.replica.follower.to_snapshot() else { return };
+        self.rebuild_due_ms = cx.now_ms() + REOPEN_MS;
+        let rebuild = restart_from;
+        mutant!(VoteRestoredWithoutLog => let rebuild = |_: &mut S, _: &_| Ok::<(), LogError>(()));
+        match rebuild(log, &snapshot) {
+            Ok(()) => {
+                self.is_empty = false;
+                self.report = Some(Command::RestoreVote { peer });
+            }
+            // The bar stays in either case, and the next attempt follows.
+            Err(error) if error.is_damage() => self.is_empty |= log.quarantine().is_ok(),
+            Err(_) => {}
+        }
     }
 
     fn close_if_removed(&mut self, cx: &mut Context<S>) {

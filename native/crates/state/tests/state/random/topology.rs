@@ -69,6 +69,7 @@ pub fn peers(draw: &mut Draw<'_>) -> Command {
         1 | 2 => Command::RemovePeer { peer },
         3 => Command::UpdatePeer { peer, name: None, addresses: None, domains: None, state: Some(state), maintenance_until_ms: None },
         4 => Command::UpdatePeer { peer, name: Some(draw.name("p", 9)), addresses: None, domains: Some(Domains { rack: draw.name("r", 3), zone: draw.name("z", 2) }), state: None, maintenance_until_ms: Some(draw.duration_ms()) },
+        5 if draw.state.maintenance().never_vote.contains(&peer) && draw.state.level() >= 5 => Command::RestoreVote { peer },
         5 => Command::NeverVote { peer },
         6 => Command::LeavePeer { peer, process: draw.hex(2), is_idle: draw.percent(20) },
         14 | 15 => match draw.any(draw.state.disks().values()) {
