@@ -87,6 +87,12 @@ export async function processIds(): Promise<string[]> {
   return ids.sort((a, b) => Number(a) - Number(b))
 }
 
+/** Returns the mounts that a process sees, or none if it has ended. */
+export async function mountsOf(pid: string): Promise<MountEntry[]> {
+  const text = await readFile(`/proc/${pid}/mountinfo`, 'utf8').catch(() => '')
+  return withRealDevices(parseMountTable(text))
+}
+
 /** Returns all mount namespaces that have a process, such as those of containers. */
 export async function mountNamespaces(): Promise<MountNamespace[]> {
   const found = new Map<string, MountNamespace>()
@@ -94,9 +100,8 @@ export async function mountNamespaces(): Promise<MountNamespace[]> {
     // A process may exit at any point, in which case another one represents its namespace.
     const id = await readlink(`/proc/${pid}/ns/mnt`).catch(() => null)
     if (id === null || found.has(id)) continue
-    const text = await readFile(`/proc/${pid}/mountinfo`, 'utf8').catch(() => '')
-    if (text !== '')
-      found.set(id, { id, pid, mounts: await withRealDevices(parseMountTable(text)) })
+    const mounts = await mountsOf(pid)
+    if (mounts.length > 0) found.set(id, { id, pid, mounts })
   }
   return [...found.values()]
 }

@@ -1,7 +1,7 @@
-// Names the processes and containers that keep a mount or its device busy, for error messages. It
+// Finds the processes and containers that keep a mount or its device busy, mostly for error messages. It
 // reads only /proc, and never touches the file system itself, whose I/O may be blocked.
 import { constants, lstat, readdir, readFile, readlink } from 'node:fs/promises'
-import { deviceNumber, mountNamespaces, processIds } from './mount-table.ts'
+import { deviceNumber, mountNamespaces, mountsOf, processIds } from './mount-table.ts'
 
 const namedMax = 5
 
@@ -20,16 +20,31 @@ export async function foreignMountsOf(device: string): Promise<string[]> {
 
 /** Describes the processes that have a file, their program or their directory at or below `dir`. */
 export async function processesUsing(dir: string): Promise<string[]> {
+  return shorten(await Promise.all((await pidsUsing(dir)).map(describeProcess)))
+}
+
+/**
+ * Returns the IDs of the processes that use the file system of `device` at `dir`. A container may have
+ * another file system at the same path.
+ */
+export async function pidsUsingMount(dir: string, device: string): Promise<number[]> {
+  const found: number[] = []
+  for (const pid of await pidsUsing(dir))
+    if ((await mountsOf(pid)).findLast(one => one.dir === dir)?.device === device)
+      found.push(Number(pid))
+  return found
+}
+
+async function pidsUsing(dir: string): Promise<string[]> {
   const found: string[] = []
   for (const pid of await processIds()) {
     const files = (await readdir(`/proc/${pid}/fd`).catch(() => [])).map(fd => `fd/${fd}`)
     const links = ['cwd', 'exe', ...files].map(name =>
       readlink(`/proc/${pid}/${name}`).catch(() => ''),
     )
-    if ((await Promise.all(links)).some(path => `${path}/`.startsWith(`${dir}/`)))
-      found.push(await describeProcess(pid))
+    if ((await Promise.all(links)).some(path => `${path}/`.startsWith(`${dir}/`))) found.push(pid)
   }
-  return shorten(found)
+  return found
 }
 
 /** Describes the processes that have one of `paths` open for writing. No path may contain a link. */

@@ -4,7 +4,7 @@
 /** What a server does at one moment. `why` is a sentence for the operator. */
 export type Observation =
   | { state: 'healthy' }
-  /** The service is starting, or systemd is restarting it. The limits of systemd end this state. */
+  /** The service is starting, or systemd is restarting it. */
   | { state: 'changing'; why?: string }
   /** The processes of the service exist, but its probe fails. */
   | { state: 'unresponsive'; why: string }
@@ -40,6 +40,8 @@ export class Supervisor {
   #fault: { state: Observation['state']; sinceMs: number } | null = null
   #judgedMs = Number.NEGATIVE_INFINITY
   #hasWorked = false
+  /** The number of starts that have hung since the server last worked. */
+  #hungStarts = 0
   /** Whether the operator or the host's maintenance has stopped the server, which is no failure. */
   #isStoppedOnPurpose = false
 
@@ -67,6 +69,7 @@ export class Supervisor {
     if (this.#fault?.state !== state || wasInterrupted) this.#fault = { state, sinceMs: nowMs }
     if (state === 'healthy') {
       this.#hasWorked = true
+      this.#hungStarts = 0
       this.#isStoppedOnPurpose = false
       return 'serve'
     }
@@ -75,6 +78,11 @@ export class Supervisor {
     const lastedMs = nowMs - this.#fault.sinceMs
     if (state === 'unresponsive' && this.#hasWorked && lastedMs < this.#holdMs / 2) return 'serve'
     if (!mayAct || lastedMs < this.#toleranceMs(state)) return 'wait'
+    if (state === 'changing') {
+      this.#hungStarts++
+      this.#fault = null
+      return 'give_up'
+    }
     const isFailure = !this.#isStoppedOnPurpose
     this.#fault = null
     this.#isStoppedOnPurpose = false
@@ -87,7 +95,8 @@ export class Supervisor {
    */
   #toleranceMs(state: Observation['state']): number {
     if (state === 'ended') return 0
-    if (state === 'changing') return Number.POSITIVE_INFINITY
+    // The limit doubles, so that a recovery which is merely long finishes in the end.
+    if (state === 'changing') return 360 * this.#holdMs * 2 ** this.#hungStarts
     return state === 'unresponsive' && this.#hasWorked ? 2 * this.#holdMs : 60 * this.#holdMs
   }
 }

@@ -1,5 +1,6 @@
 // Tests the mount points of a workload, with a real ext4 on a loop device.
-import { execFileSync, spawnSync } from 'node:child_process'
+import { execFileSync, spawn, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -45,6 +46,22 @@ test('the last writes reach the device although the file system stays in use', a
   shell('mount --bind data other; echo last >data/saved')
   await mounts.unmount(false)
   assert.is(shell('cp disk moved; mount -o loop moved copy; cat copy/saved'), 'last\n')
+})
+
+test('a process that uses the volume is stopped, but not one with another mount at its path', async () => {
+  const stubborn = 'cd data; trap "" TERM; echo; exec sleep 600'
+  const scripts = [stubborn, `umount data; mount -t tmpfs none data; ${stubborn}`]
+  const [user, other] = scripts.map((script, at) =>
+    spawn('unshare', [...(at > 0 ? ['--mount'] : []), 'sh', '-ec', script], { cwd: runDir }),
+  )
+  try {
+    await Promise.all([user!, other!].map(one => once(one.stdout, 'data')))
+    const ended = once(user!, 'exit')
+    await mounts.unmount(false)
+    assert.equal([await ended, other!.signalCode], [[null, 'SIGKILL'], null])
+  } finally {
+    for (const one of [user!, other!]) one.kill('SIGKILL')
+  }
 })
 
 test('a volume that is unmounted beneath its unit impairs it', async () => {

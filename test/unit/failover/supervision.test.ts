@@ -49,6 +49,14 @@ test('a failing probe is tolerated for 20 s, but for ten minutes after a start',
   assert.is(one.observe('unresponsive', 700), 'serve 0 wait 5 restart 20')
 })
 
+test('a start that hangs is given up after an hour, and the next one gets twice as long', () => {
+  const one = new Judged()
+  assert.is(one.observe('changing', 9_000), 'wait 0 give_up 3600')
+  assert.is(one.observe('changing', 9_000), 'wait 0 give_up 7200')
+  one.observe('healthy', 1)
+  assert.is(one.observe('changing', 9_000, false), 'wait 0')
+})
+
 test('the time without a leader does not count against a server', () => {
   const one = new Judged()
   one.observe('healthy', 1)

@@ -4,11 +4,14 @@
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { readdir, realpath, stat } from 'node:fs/promises'
 import { join } from 'node:path'
+import { poll } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
+import { identifyProcess, isAlive, signalProcess } from '../../../common/os/process-identity.ts'
 import { retry } from '../../../common/retry.ts'
 import { run, unmount } from '../../../filesystems/file-systems.ts'
 import { unsealMountPoint } from '../../../filesystems/mount-point.ts'
 import { mountAt, ownMounts } from '../../../filesystems/mount-table.ts'
+import { pidsUsingMount } from '../../../filesystems/mount-users.ts'
 import type { VolumeMounter } from '../../../filesystems/volume-mounter.ts'
 import { whyStopped } from '../servers/share-volume.ts'
 import type { MountedVolume } from './fullness.ts'
@@ -16,6 +19,9 @@ import type { WorkloadSpec } from './workload-server.ts'
 
 /** What the mount table and df(1) show as the source of a scratch file system. */
 const scratchSource = 'shoal-standby'
+/** How long a process that uses a volume gets to end after each signal. */
+const exitMs = 2_000
+const exitPollMs = 20
 
 /**
  * Mounts and unmounts the volumes of one workload. Its record may name any directory, so this
@@ -116,7 +122,7 @@ export class MountPoints {
   }
 
   /**
-   * Unmounts the volumes, and returns whether `mount` had been called.
+   * Unmounts the volumes, and returns whether `mount` had been called. It stops the processes that use them.
    * @throws ShoalError `busy` if one stays in use, unless `isDeviceGone`.
    */
   async unmount(isDeviceGone: boolean): Promise<boolean> {
@@ -126,8 +132,10 @@ export class MountPoints {
     // If one mount stays in use, all devices are detached by force, which discards their dirty pages.
     // A file system that has stopped fails the sync, and must still be unmounted.
     for (const { dir, mounted } of isDeviceGone ? [] : own)
-      if ((await layersAt(dir, mounted)) > 0)
+      if ((await layersAt(dir, mounted)) > 0) {
+        await stopUsers(dir)
         await run('sync', ['--file-system', dir]).catch(() => undefined)
+      }
     for (const { dir, mounted } of own) {
       const isMounted = (await layersAt(dir, mounted)) > 0
       if (isMounted && isDeviceGone) await run('umount', ['--lazy', dir])
@@ -147,6 +155,20 @@ export class MountPoints {
     }
     const faults = await Promise.all(this.dirs.map(whyStopped))
     return faults.find(one => one !== null) ?? null
+  }
+}
+
+/**
+ * Stops the processes that use the volume at `dir`, such as a shell or a cron job. They would delay the
+ * move, and whatever they wrote after the forced detach would be lost.
+ */
+async function stopUsers(dir: string): Promise<void> {
+  const pids = await pidsUsingMount(dir, (await mountAt(dir))?.device ?? '')
+  const others = pids.filter(pid => pid !== 1 && pid !== process.pid)
+  const users = others.flatMap(pid => identifyProcess(pid) ?? [])
+  for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
+    for (const user of users) signalProcess(user, signal)
+    await poll(exitMs, exitPollMs, () => !users.some(isAlive) || undefined)
   }
 }
 

@@ -8,6 +8,7 @@ import type { Log } from '../../../common/log.ts'
 import { mutant } from '../../../common/mutants.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { attachmentOn, type ClusterState, peerName } from '../../../data/state.ts'
+import { candidateState } from '../../../state/exports/services.ts'
 import {
   isShare,
   type Profile,
@@ -20,7 +21,7 @@ import { volumeWithId } from '../../../state/lookups.ts'
 import { fenceWaitMs, stopLimitMs } from '../plan.ts'
 import { describe } from '../runner.ts'
 import type { Server, ServiceContext } from '../servers/server.ts'
-import { type Observation, Supervisor } from '../supervisor.ts'
+import { FailureCount, type Observation, Supervisor } from '../supervisor.ts'
 
 /** The properties of a workload that never change. */
 export type WorkloadSpec = Omit<
@@ -92,6 +93,9 @@ const hurriedStopMs = 15_000
 export class WorkloadServer implements Server {
   readonly #init: WorkloadServerInit
   readonly #supervisor: Supervisor
+  readonly #interruptions = new FailureCount()
+  /** Whether the last renewal of the permission came too late. */
+  #isInterrupted = false
   #permittedUntilMs = 0
   /** The generations of this peer's attachments, and when it first had all of them. */
   #fence: { generations: string; atMs: number } | null = null
@@ -161,8 +165,9 @@ export class WorkloadServer implements Server {
     if (mutant('OutlastsItsClaim')) shorteningMs = 0
     const formerUntilMs = this.#permittedUntilMs
     this.#permittedUntilMs = isPermitted && untilMs !== null ? untilMs - shorteningMs : 0
-    if (this.#permittedUntilMs > formerUntilMs) this.#logIfLate(formerUntilMs)
     this.#fault = null
+    if (this.#permittedUntilMs > formerUntilMs && formerUntilMs > 0)
+      this.#checkRenewal(state, formerUntilMs)
     if (!this.#isActive) return
     try {
       if (!isPermitted) await host.kill()
@@ -172,15 +177,26 @@ export class WorkloadServer implements Server {
     }
   }
 
-  /** The guard acts without this process, so nothing else would explain the interruption. */
-  #logIfLate(deadlineMs: number): void {
+  /**
+   * Logs a renewal that came after the deadline, because the guard acts without this process. A peer at
+   * which that recurs gives the workload up, if a standby can take it (rule F5).
+   */
+  #checkRenewal(state: ClusterState, deadlineMs: number): void {
     const { host, spec, clock, log } = this.#init
     const late_ms = Math.round(clock.monotonicMs() - deadlineMs)
-    if (deadlineMs === 0 || late_ms <= 0 || !['paused', 'ending'].includes(host.state)) return
+    const wasInterrupted = this.#isInterrupted
+    this.#isInterrupted = late_ms > 0 && ['paused', 'ending'].includes(host.state)
+    if (!this.#isInterrupted || wasInterrupted) return
     log.warn(
       { service: spec.name, late_ms },
       'a service was interrupted, because this peer or the leader was too slow to renew its permission',
     )
+    const record = this.#recordIn(state)!
+    const hasStandby = record.settings.candidates.some(
+      ({ peer }) => candidateState(state, record, peer) === 'standby',
+    )
+    if (this.#interruptions.add(clock.monotonicMs()) && hasStandby)
+      this.#fault = new ShoalError('io', 'it is too slow to renew the permission of the service')
   }
 
   /** The fence protects the volumes, so they are mounted during the wait of rule W1. */
@@ -247,6 +263,8 @@ export class WorkloadServer implements Server {
     } else if (state === 'ending' || this.#isRestarting) {
       // This also resumes a kill that has been interrupted.
       if (!this.#isStopping(holdMs)) await this.withdraw()
+    } else if (state === 'starting') {
+      this.#supervise(context.service as Workload)
     } else if (state === 'running' || state === 'exited') {
       await host.follow?.(context)
       if (host.state === state) return this.#supervise(context.service as Workload)
@@ -261,7 +279,8 @@ export class WorkloadServer implements Server {
     // A new probe has yet to succeed, and gets as much time for that as after a start.
     if (probe !== this.#probe) this.#supervisor.noteStart()
     this.#probe = probe
-    const seen = host.observe(probe)
+    const seen: Observation =
+      host.state === 'starting' ? { state: 'changing' } : host.observe(probe)
     const mayAct = unsupervised_until_ms === undefined
     const verdict = this.#supervisor.judge(seen, clock.monotonicMs(), mayAct)
     if (seen.state === 'healthy') {
@@ -280,6 +299,8 @@ export class WorkloadServer implements Server {
       this.#isRestarting = true
       return false
     }
+    if (seen.state === 'changing')
+      this.#trouble = `${this.#init.spec.target} has not finished its start`
     if (!this.#supervisor.hasWorked) this.#failedStart = this.#trouble
     throw new ShoalError('io', this.#trouble!)
   }
