@@ -1,6 +1,7 @@
 // Climbs the ladder of `shoal qualify`: each drive, each link, a volume and its block device. All loads
 // take the real data path, on scratch volumes (docs/internals/qualify.md).
 import type { Reply } from '../../api/contract.ts'
+import { poll } from '../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { retry } from '../../common/retry.ts'
 import { formatSize } from '../../common/units.ts'
@@ -26,6 +27,9 @@ const extentsMax = 64
 const spaceShare = 0.25
 /** How long a disk may take to report its space, and a new volume to be served. */
 const readyMs = 60_000
+/** How long the test waits for evicted replicas. It exceeds the longest backoff of a slow disk. */
+const resyncMsMax = 360_000
+const resyncPollMs = 1_000
 /**
  * The most peers among which every link is measured. A larger cluster tests only the links between
  * neighbours, which still covers every port.
@@ -202,8 +206,35 @@ export class Ladder {
         busiest: threads.toSorted((a, b) => busy(b) - busy(a))[0] ?? null,
         flushes: flushesBetween([before[own]!.drives, after[own]!.drives], nodes, sample),
       }
+      await this.#awaitResync(rung)
     }
     this.rungs.push(rung)
+  }
+
+  /**
+   * Waits until the replicas are back that a load has got evicted, so that the next one cannot take the
+   * last spare replica of the real volumes.
+   * @throws ShoalError `unavailable` if they stay away.
+   */
+  async #awaitResync(rung: Rung): Promise<void> {
+    const { api, policy, note, signal } = this.#session
+    const stateOf = async () =>
+      (await api.call('policy.show', { params: { name: policy.name } })).state
+    if ((await stateOf()) === 'ok') return
+    const message = `the load on ${nameOf(rung)} has degraded the policy, so it may have been measured with fewer replicas`
+    if (this.remarks.every(one => one.message !== message))
+      this.remarks.push({ severity: 'warn', message, next: 'see the cause: shoal event list' })
+    note('waiting until the policy is no longer degraded')
+    const hasEnded = async () => signal.aborted || (await stateOf()) === 'ok' || undefined
+    if (await poll(resyncMsMax, resyncPollMs, hasEnded)) return
+    throw new ShoalError(
+      'unavailable',
+      `the test has stopped, because policy ${policy.name} stays degraded`,
+      {
+        why: `that began during the load on ${nameOf(rung)}`,
+        next: 'see the cause: shoal status',
+      },
+    )
   }
 
   /**
@@ -235,6 +266,7 @@ export class Ladder {
         wrong: 0,
       }
       rung.results[load] = measurementOf(load, sample)
+      await this.#awaitResync(rung)
     }
     this.rungs.splice(-1, 0, rung)
   }

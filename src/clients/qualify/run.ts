@@ -15,7 +15,13 @@ import {
   verificationRemarks,
 } from './remarks.ts'
 import { type Remark, type Report, resultOf } from './report.ts'
-import { listPeers, refuseOtherRun, removeScratch, type Session } from './scratch.ts'
+import {
+  listPeers,
+  refuseOtherRun,
+  removeScratch,
+  type Session,
+  withScratchLock,
+} from './scratch.ts'
 
 /**
  * The options of `shoal qualify`. If `drill` is set, that failure drill runs instead of the
@@ -65,6 +71,7 @@ export async function qualifyCluster(request: QualifyRequest): Promise<Report> {
   const { peers, drives, remarks } = await survey(session)
   const anonymous = drives.map(({ node: _, ...drive }) => drive)
   const base = { peers, drives: anonymous, redundancy: policy.redundancy }
+  await claimScratch(session)
   try {
     if (drill && targets) {
       const result = await new DrillRun(session, drill, targets).run()
@@ -79,7 +86,6 @@ export async function qualifyCluster(request: QualifyRequest): Promise<Report> {
       ...verificationRemarks(rungs),
       ...driveRemarks(anonymous, rungs),
       ...ladder.remarks,
-      ...(await degradationRemarks(session)),
     )
     const conclusion = concludeLadder(rungs)
     return finishReport({ ...base, remarks, conclusion, ladder: rungs, drill: null })
@@ -116,17 +122,6 @@ async function refuseUnsettled({ api, policy }: Session): Promise<void> {
     why: [...new Set(reasons)].join('; '),
     next: 'wait until shoal status is OK and shows no task',
   })
-}
-
-/**
- * Returns a remark if the policy is degraded after the measurements. Their load can get a slow part
- * evicted, and the volume is then faster than with all of its replicas.
- */
-async function degradationRemarks({ api, policy }: Session): Promise<Remark[]> {
-  const { state } = await api.call('policy.show', { params: { name: policy.name } })
-  if (state === 'ok') return []
-  const message = `the policy is ${state} after the test, so the volume may have been measured with fewer replicas`
-  return [{ severity: 'warn', message, next: 'see the cause: shoal status' }]
 }
 
 /** Describes each peer, and runs its doctor. The messages of those checks have names, so they are omitted. */

@@ -55,7 +55,24 @@ export async function listVolumes({ api }: Connected) {
 export async function refuseOtherRun({ api }: Connected): Promise<void> {
   if ((await listVolumes({ api })).scratch.length === 0 && !(await hasScratchPolicy({ api })))
     return
-  throw new ShoalError('busy', 'the cluster has the scratch volumes of another run', {
+  throw otherRunError()
+}
+
+/**
+ * Makes this the only run, by creating a scratch volume whose name all runs share. Of two that start
+ * together, only the one that succeeds may remove scratch volumes later.
+ * @throws ShoalError `busy` if another run was first.
+ */
+export async function claimScratch({ api, policy }: Pick<Session, 'api' | 'policy'>): Promise<void> {
+  const volume = { name: `${scratchPrefix}lock`, size: 2 ** 20, block_size: 4096 } as const
+  const body = { ...volume, policy: policy.name, labels: { [scratchLabel]: 'lock' } }
+  await api.call('volume.create', { body }).catch(thrown => {
+    throw toShoalError(thrown).code === 'exists' ? otherRunError() : thrown
+  })
+}
+
+function otherRunError(): ShoalError {
+  return new ShoalError('busy', 'the cluster has the scratch volumes of another run', {
     next: 'wait for that run; if it has ended, remove them: shoal qualify --clean',
   })
 }

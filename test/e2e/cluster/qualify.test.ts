@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Report } from '../../../src/clients/qualify/report.ts'
+import { claimScratch } from '../../../src/clients/qualify/scratch.ts'
 import { scratchLabel } from '../../../src/common/labels.ts'
 import { before } from '../../helpers/before.ts'
 import { SharedCluster } from '../../helpers/cluster/shared-cluster.ts'
@@ -65,6 +66,13 @@ test('other volumes are neither overwritten, endangered nor cleaned up', async (
   assert.match((await cluster.shoal('p1', 'qualify')).stderr, 'shoal qualify --clean')
   assert.equal(await cluster.json('p1', 'qualify', '--clean'), { schema_version: 1, removed: 1 })
   assert.equal(await volumeNames(), ['db'])
+})
+
+test('of two runs that start together, only one proceeds', async () => {
+  const api = cluster.api()
+  const session = { api, policy: await api.call('policy.show', { params: { name: 'default' } }) }
+  const claim = () => claimScratch(session).then(() => 'first', error => error.code)
+  assert.equal((await Promise.all([claim(), claim()])).sort(), ['busy', 'first'])
 })
 
 test.run()
