@@ -1,15 +1,23 @@
 // Ends the suspension of expiry that follows a long outage of the whole cluster, without the operator
-// (docs/internals/time.md, rule T8).
+// (docs/internals/time.md, rule T8). It also notices an outage that a cluster time which was ahead has hidden.
 
 import type { Clock } from '../../common/clock.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import { Collection } from '../../data/documents.ts'
 import type { TimeReport } from '../../data/protocol.ts'
+import type { ClusterState } from '../../data/state.ts'
 import { ClusterTime } from '../../services/cluster/membership/cluster-time.ts'
+import { timeSteps } from '../../state/documents/time-steps.ts'
 
 /** How long all clocks must agree. NTP, or the operator, can act meanwhile. */
 export const agreementMs = 3_600_000
 const checkMs = 60_000
+/** Smaller changes of the cluster time's lead over the clocks are ignored. */
+const leadToleranceMs = 60_000
+
+/** Its document `last` says by how many ms the cluster time is ahead of the clocks, while it is. */
+const leads = new Collection<number>('time-lead')
 
 /** Corrects the cluster time if an outage has left it behind all clocks. */
 export class TimeCorrection {
@@ -18,6 +26,8 @@ export class TimeCorrection {
   readonly #loop: Loop
   /** The monotonic time since which all clocks have agreed. */
   #agreedMs: number | undefined
+  /** Whether this peer has compared the lead with its record since it became the leader. */
+  #knowsLead = false
 
   constructor(cluster: ClusterPort, { clock, loops }: { clock: Clock; loops: Loops }) {
     this.#cluster = cluster
@@ -38,16 +48,38 @@ export class TimeCorrection {
   async pass(): Promise<number> {
     const state = await this.#cluster.state(checkMs)
     const isSuspended = state.is_leader && state.clock.suspended_ms !== null
-    const behindMs = isSuspended ? outageOf(await this.#cluster.time()) : null
+    const mayLead = isSuspended || (state.is_leader && leads.get(state, 'last') !== undefined)
+    const report = mayLead ? await this.#cluster.time() : null
+    if (report) await this.#followLead(state, report)
+    else this.#knowsLead = state.is_leader
+    const behindMs = isSuspended ? outageOf(report!) : null
     if (behindMs === null) {
       this.#agreedMs = undefined
-      return isSuspended ? checkMs : Infinity
+      return mayLead ? checkMs : Infinity
     }
     const nowMs = this.#clock.monotonicMs()
     this.#agreedMs ??= nowMs
     if (nowMs - this.#agreedMs >= agreementMs)
       await new ClusterTime(this.#cluster).step('correct', behindMs)
     return checkMs
+  }
+
+  /**
+   * Records the lead of the cluster time. If a new leader finds it smaller, the clocks have caught up
+   * during an outage, so every copy is older than it seems (rule T7).
+   */
+  async #followLead(state: ClusterState, { offset_ms, steps, time_ms }: TimeReport): Promise<void> {
+    if (offset_ms === null) return
+    const recordedMs = leads.get(state, 'last')
+    const leadMs = -offset_ms > leadToleranceMs ? -offset_ms : undefined
+    const shrunkMs = (recordedMs ?? 0) - (leadMs ?? 0)
+    const hidesOutage = !this.#knowsLead && shrunkMs > leadToleranceMs
+    if (Math.abs(shrunkMs) > leadToleranceMs)
+      await this.#cluster.change(now => [
+        leads.write(now, 'last', leadMs),
+        ...(hidesOutage ? [timeSteps.write(now, 'last', { steps, time_ms })] : []),
+      ])
+    this.#knowsLead = true
   }
 }
 

@@ -5,6 +5,7 @@ import { createLog } from '../../../src/common/log.ts'
 import { Loops } from '../../../src/common/loop.ts'
 import { agreementMs, TimeCorrection } from '../../../src/daemon/reconcile/time-correction.ts'
 import type { TimeReport } from '../../../src/data/protocol.ts'
+import { precedesStep } from '../../../src/state/documents/time-steps.ts'
 import { startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
@@ -46,6 +47,32 @@ test('clocks that have jumped, that are behind or that disagree are not followed
   const skewed = [{ peer: 2, offset_ms: weekMs }]
   for (const changes of [{ is_after_outage: false }, { offset_ms: -weekMs }, { skewed }])
     assert.equal(await stepsWith(changes), [0, 0])
+})
+
+test('an outage in which the clocks catch up with the cluster time makes every copy outdated', async () => {
+  const { cluster, data, mutate, close } = await startApi(one =>
+    Object.assign(one, { selfId: 1, state: threePeers() }),
+  )
+  try {
+    await mutate(state => Object.assign(state.clock, { suspended_ms: state.time_ms }))
+    const { time_ms } = await cluster.state()
+    const clock = new SteppedClock()
+    const elect = () =>
+      new TimeCorrection(cluster, { clock, loops: new Loops(clock, createLog('error')) })
+    const isOutdatedAfter = async (leader: TimeCorrection, offset_ms: number) => {
+      const report = { time_ms, steps: 0, is_confirmed: false, is_after_outage: false, skewed: [] }
+      data.overrides.set('time.get', () => ({ ...report, offset_ms }))
+      await leader.pass()
+      return precedesStep(await cluster.state(0), time_ms - 1)
+    }
+    const first = elect()
+    assert.not(await isOutdatedAfter(first, -2 * weekMs))
+    assert.not(await isOutdatedAfter(first, -weekMs), 'the clocks were set while the cluster ran')
+    assert.not(await isOutdatedAfter(elect(), -weekMs), 'an election is no outage')
+    assert.ok(await isOutdatedAfter(elect(), 0))
+  } finally {
+    await close()
+  }
 })
 
 test.run()

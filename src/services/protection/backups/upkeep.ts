@@ -1,6 +1,6 @@
 // The job that looks after one target between its backups (docs/internals/backups.md). It extends the locks
 // of the backups that are owed or pinned, also for deleted volumes, saves the configuration of the
-// cluster, and measures what the projects use.
+// cluster, measures what the projects use, and checks that a target which a schedule needs can be reached.
 
 import { hash } from 'node:crypto'
 import { ShoalError } from '../../../common/errors.ts'
@@ -9,7 +9,7 @@ import { type BackupTargetRecord, type ClusterState, isActive } from '../../../d
 import { lineageOf, type Upkeep, upkeeps } from '../../../state/documents/backup-records.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
 import { lockInForceMs, obligations } from '../../../state/schedules/obligations.ts'
-import { namedSchedules } from '../../../state/schedules/records.ts'
+import { allSchedules, namedSchedules } from '../../../state/schedules/records.ts'
 import type { Job, SiteContext } from '../jobs/job.ts'
 import { savedMirrors } from '../mirrors/adoptions.ts'
 import type { Archive } from './archive.ts'
@@ -26,11 +26,15 @@ import { isUsageDue, measureUsage } from './usage.ts'
 const leftShareMin = 0.75
 /** The longest that the saving of the configuration waits for a round of backups to end. */
 const roundMsMax = 3_600_000
+/** The time between two checks that a target can be reached. */
+const checkGapMs = 900_000
 
 /** Plans and runs the upkeep of the targets. */
 export class TargetUpkeep {
   readonly #context: SiteContext
   readonly #targets: Targets
+  /** The monotonic time at which this process last reached each target, or first saw it. */
+  readonly #reachedMs = new Map<string, number>()
 
   constructor(context: SiteContext, targets: Targets) {
     this.#context = context
@@ -39,13 +43,18 @@ export class TargetUpkeep {
 
   /** Locks end by the wall clock, which also runs while the cluster is down, so only due jobs are listed. */
   jobs(state: ClusterState): Job[] {
+    const { clock } = this.#context
+    const scheduled = new Set(allSchedules(state).map(one => one.target))
     return state.sites.targets.flatMap(target => {
       const { name, sealed } = target
+      const reachedMs = this.#reachedMs.get(name) ?? clock.monotonicMs()
+      this.#reachedMs.set(name, reachedMs)
+      const isCheckDue = scheduled.has(name) && clock.monotonicMs() - reachedMs >= checkGapMs
       const lockMs = this.#dueLockMs(state, target)
       const savedMs = this.#dueSaveMs(state, target)
       const error = upkeeps.get(state, name)?.error ?? null
       const measures = isUsageDue(state, name)
-      if ((lockMs ?? savedMs ?? error) === null && !measures) return []
+      if ((lockMs ?? savedMs ?? error) === null && !measures && !isCheckDue) return []
       return {
         id: `upkeep-${name}`,
         kind: 'upkeep',
@@ -58,6 +67,8 @@ export class TargetUpkeep {
           if (lockMs !== null) await this.#extend(target, lockMs, signal)
           if (savedMs !== null) await this.#save(target, savedMs)
           if (measures) await measureUsage(this.#context.cluster, await this.#targets.open(name))
+          if (scheduled.has(name) && (lockMs ?? savedMs) === null) await this.#targets.open(name)
+          this.#reachedMs.set(name, clock.monotonicMs())
         },
       }
     })
