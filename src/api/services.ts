@@ -68,6 +68,7 @@ import type { RecycleBin } from '../services/volume/recycle-bin.ts'
 import type { Scrubs } from '../services/volume/scrubs.ts'
 import type { VolumeSearch } from '../services/volume/search.ts'
 import type { ShrinkRequest } from '../services/volume/shrink.ts'
+import type { Freezer } from '../services/volume/snapshots/freezer.ts'
 import type { Snapshots } from '../services/volume/snapshots/snapshots.ts'
 import type { ProjectMeter } from '../services/volume/space/project-meter.ts'
 import type { SpaceWatch } from '../services/volume/space/watch.ts'
@@ -128,6 +129,7 @@ export interface Services extends FloatingOperations {
   conversions: Conversions
   flattens: Flattens
   snapshots: Snapshots
+  freezer: Pick<Freezer, 'start' | 'thawLeftovers'>
   schedules: Schedules
   clusterFiles: ClusterFiles
   transfers: Transfers

@@ -43,7 +43,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   backup_failed: [
     'warning',
     'backups.md#back-up',
-    "Shoal has failed to take a backup, to extend the locks in a target, or to save the cluster's configuration there. It tries again.",
+    "Shoal has failed to take a backup, to reach a target, to extend its locks, or to save the cluster's configuration there. It tries again.",
   ],
   backup_late: [
     'warning',
@@ -638,6 +638,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'upgrading.md#the-cluster-level',
     'This peer runs a new release, and `shoal cluster upgrade` has yet to finish. At level 3 it is a warning.',
   ],
+  volume_frozen: [
+    'error',
+    'snapshots.md#virtual-machines',
+    'A guest or a file system was frozen for a snapshot, and has not confirmed its thaw. Shoal keeps trying.',
+  ],
   volume_key_lost: [
     'error',
     'upgrading.md#what-remains-from-earlier-releases',
@@ -651,7 +656,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   voter_lost_log: [
     'warning',
     'failures.md#voters',
-    'A peer lost its consensus log and can no longer vote.',
+    'A peer has lost its consensus log, and cannot vote until it has rebuilt it.',
   ],
   voters_rolled_back: [
     'error',

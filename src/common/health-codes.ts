@@ -43,6 +43,7 @@ export const impacts: Readonly<Record<string, Impact>> = {
   service_down: 'stops_clients',
   tie_break_lost: 'no_view',
   tie_break_unconfirmed: 'no_view',
+  volume_frozen: 'stops_clients',
   volume_key_lost: 'lost_data',
   voters_rolled_back: 'no_view',
   write_cache_unflushed: 'risks_data',

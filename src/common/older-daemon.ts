@@ -20,3 +20,17 @@ export function refuseOlderDaemon(daemon: string, client: string): void {
     next: daemon.startsWith('1.') ? adviceForRelease1 : restartAdvice,
   })
 }
+
+/**
+ * Returns why the `installed` program could not replace the `running` one, or null. Each major release
+ * has a new cluster level, and the packages up to 2.0 do not check that before they are installed.
+ */
+export function whyTooOld(
+  installed: string,
+  running: string,
+  isAtNewestLevel: boolean,
+): string | null {
+  if (!isAtNewestLevel || Number.parseInt(installed, 10) >= Number.parseInt(running, 10))
+    return null
+  return `the installed version ${installed} is too old for the cluster's level; install ${running} again`
+}

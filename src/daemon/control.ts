@@ -24,6 +24,7 @@ import { programVersion } from '../common/version.ts'
 import { ClusterPort } from '../data/cluster-port.ts'
 import type { DataEvent } from '../data/protocol.ts'
 import { type Drives, driveCheckMs } from '../disk/drives.ts'
+import { watchDiskErrors } from '../disk/error-totals.ts'
 import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
 import { DiskWiper } from '../disk/wiper.ts'
 import { Grower } from '../drivers/mount/grower.ts'
@@ -36,6 +37,7 @@ import { flushAll, isSystemStopping, unmountAll } from '../ublk/unmount.ts'
 import { admission } from './admission.ts'
 import { listen } from './api/listener.ts'
 import { buildServices } from './api/services.ts'
+import { watchBackupMounts } from './backup-mount-watch.ts'
 import { ChangeNotices } from './change-notices.ts'
 import { watchClients } from './client-watch.ts'
 import { dumpCluster } from './cluster-dump.ts'
@@ -162,6 +164,7 @@ export class Control {
       },
       onDisconnect: () => this.peer.disconnected(),
       onHeartbeat: isHung => this.peer.recordHeartbeat(isHung),
+      mayKill: () => this.#hasSystemDisk(),
       onEvent: event => this.#onEvent(notices, event),
       onStart: () => this.#prepareDataStart().then(() => services.drill.takeCensus(log)),
       onOutdated: this.#init.onOutdated,
@@ -209,6 +212,11 @@ export class Control {
     this.#watches.push(watchHosts(loops, cluster, this.peer))
     this.#watches.push(watchLowSpace(loops, cluster, this.peer), this.#followChanges())
     this.#watches.push(watchClients(loops, cluster, this.peer, services.handovers), notices)
+  }
+
+  /** A data process that waits for a failed system disk still serves I/O, and might not start again. */
+  #hasSystemDisk(): boolean {
+    return this.#machine?.findings().every(one => one.code !== 'system_disk_failed') === true
   }
 
   /** Starts the parts that mount volumes on this machine. */
@@ -382,6 +390,9 @@ export class Control {
     this.peer.onChange(() => wiper.wake())
     const others = [
       services.spaceWatch.start(loops, isMember),
+      services.freezer.start(loops, isMember),
+      watchBackupMounts(loops, cluster, this.peer, this.#apiSocket),
+      watchDiskErrors(loops, cluster, isMember),
       services.projectMeter.start(loops, isMember),
       services.replacements.start(loops, isMember),
       services.signIn.start(loops, isMember),

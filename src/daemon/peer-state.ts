@@ -3,6 +3,7 @@
 // the services read it and subscribe to changes.
 
 import type { Clock } from '../common/clock.ts'
+import { ShoalError } from '../common/errors.ts'
 import type { PeerReport } from '../common/peer-report.ts'
 import type { Hello, TaskProgress } from '../data/protocol.ts'
 import type { Presence } from '../gossip/membership/failure-detector.ts'
@@ -15,6 +16,7 @@ export class PeerState {
   /** Liveness by peer ID according to gossip; empty if gossip is disabled. */
   presences: ReadonlyMap<number, Presence> = new Map()
   readonly #listeners = new Set<() => void>()
+  readonly #hangListeners = new Set<() => void>()
   readonly #digests = new Map<number, Digest>()
   #hello: Hello | undefined
   #peerId: number | null = null
@@ -50,6 +52,20 @@ export class PeerState {
 
   recordHeartbeat(isHung: boolean): void {
     this.#isHung = isHung
+    if (isHung) for (const call of this.#hangListeners) call()
+  }
+
+  /**
+   * Runs `work`, which waits for the data process.
+   * @throws ShoalError `timeout` as soon as that process is known to hang.
+   */
+  async unlessHung<T>(work: () => Promise<T>): Promise<T> {
+    const hang = () => new ShoalError('timeout', 'it does not answer its heartbeats')
+    if (this.isHung) throw hang()
+    const { promise, reject } = Promise.withResolvers<never>()
+    const onHang = () => reject(hang())
+    this.#hangListeners.add(onHang)
+    return Promise.race([work(), promise]).finally(() => this.#hangListeners.delete(onHang))
   }
 
   connected(hello: Hello): void {

@@ -1,5 +1,5 @@
 // Starts the units that systemd gave up on during the boot, because a volume came later than its
-// timeout for devices. systemd never repeats such a job
+// timeout for devices, and the services that failed without it. systemd never repeats such a job
 // (docs/internals/processes.md).
 import { existsSync } from 'node:fs'
 import { basename } from 'node:path'
@@ -8,6 +8,7 @@ import { run } from './file-systems.ts'
 const properties = [
   ...['Id', 'Names', 'ActiveState', 'Job', 'Requires', 'BindsTo', 'Wants', 'SysFSPath', 'Where'],
   ...['ConditionTimestampMonotonic', 'InactiveExitTimestampMonotonic'],
+  ...['Type', 'ActiveEnterTimestampMonotonic', 'InactiveEnterTimestampMonotonic'],
 ]
 
 /** The targets of systemd in which the operator has chosen not to start the default target. */
@@ -25,6 +26,10 @@ export interface Unit {
   isActive: boolean
   /** Whether it is inactive, has no job, and was never started since the boot. */
   isUntouched: boolean
+  /** When an active mount was mounted, in µs since the boot; otherwise 0. */
+  mountedUs: number
+  /** When a service that should keep running has failed, in µs since the boot; otherwise null. */
+  failedUs: number | null
 }
 
 /** Parses the output of `systemctl show` (org.freedesktop.systemd1(5)). */
@@ -41,7 +46,13 @@ export function parseUnits(text: string): Unit[] {
         )
       const times = [field('ConditionTimestampMonotonic'), field('InactiveExitTimestampMonotonic')]
       const hasStarted = times.some(time => Number(time) > 0)
+      const isMounted = field('Id').endsWith('.mount') && field('ActiveState') === 'active'
+      // A second run of a script may do harm.
+      const isDaemon = field('Id').endsWith('.service') && field('Type') !== 'oneshot'
+      const hasFailed = isDaemon && field('ActiveState') === 'failed' && field('Job') === ''
       return {
+        mountedUs: isMounted ? Number(field('ActiveEnterTimestampMonotonic')) : 0,
+        failedUs: hasFailed ? Number(field('InactiveEnterTimestampMonotonic')) : null,
         id: field('Id'),
         names: list('Names'),
         requires: [...list('Requires'), ...list('BindsTo')],
@@ -55,7 +66,8 @@ export function parseUnits(text: string): Unit[] {
 
 /**
  * Returns the units that `target` pulls in, that have never started, and that require one of `subjects`,
- * directly or through others. A unit that the operator has stopped is thus left alone.
+ * directly or through others. A unit that the operator has stopped is thus left alone. Few services declare
+ * their mounts, so it also returns all that had failed before one of these was mounted.
  * @param subjects The kernel's names of devices, and mount points.
  * @param addedDirs The mount points that were added after the boot. Their users may not be set up yet.
  */
@@ -81,9 +93,13 @@ export function abandonedUnits(
     return found
   }
   const added = dependentsOf(addedDirs)
-  return [...dependentsOf(subjects)]
-    .filter(unit => !added.has(unit))
-    .filter(unit => wanted.has(unit) && unit.isUntouched && !unit.id.endsWith('.device'))
+  const waiting = [...dependentsOf(subjects)].filter(unit => unit.isUntouched)
+  const mounts = units.filter(unit => subjects.includes(unit.subject) && !added.has(unit))
+  const failed = units.filter(({ failedUs }) =>
+    mounts.some(mount => failedUs !== null && failedUs < mount.mountedUs),
+  )
+  return [...waiting, ...failed]
+    .filter(unit => wanted.has(unit) && !added.has(unit) && !unit.id.endsWith('.device'))
     .map(unit => unit.id)
 }
 

@@ -4,6 +4,7 @@
 import { spawn } from 'node:child_process'
 import { readdir, readFile } from 'node:fs/promises'
 import { ShoalError } from '../common/errors.ts'
+import { run } from './file-systems.ts'
 import { deviceNumber, ownMounts } from './mount-table.ts'
 
 /** The time after which a frozen file system is thawed, even if this process hangs. */
@@ -57,6 +58,12 @@ export async function whileFrozen<T>(
   }
 }
 
+/** Thaws the file systems on a device and its partitions. It ignores those that are not frozen. */
+export async function thawDevice(device: string): Promise<void> {
+  for (const dir of await mountPointsOf(device).catch(() => []))
+    await run('fsfreeze', ['--unfreeze', dir]).catch(() => undefined)
+}
+
 function startGuard(dir: string, limitMs: number) {
   const child = spawn('sh', ['-c', guardScript, 'shoal-freeze', dir, String(limitMs / 1000)], {
     detached: true,
@@ -101,6 +108,7 @@ function guardError(dir: string, wasFrozen: boolean, status: number | null, why:
   return new ShoalError('io', `the snapshot was taken, but thawing ${dir} failed`, {
     why,
     next: `fsfreeze --unfreeze ${dir}`,
+    data: { may_be_frozen: true },
   })
 }
 

@@ -1,6 +1,7 @@
 // Freezes the file systems inside virtual machines for the duration of a snapshot. A guest is not thawed when
 // the process that froze it dies, so each freeze belongs to a process of its own (guest-guard.ts).
 import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { extname } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
@@ -16,7 +17,8 @@ const replyMsMax = 20_000
 
 /**
  * Runs `work` while the guests are frozen. They are thawed when it ends, when this process dies, and at the
- * latest after `limitMs`, or as soon as their agents reply again.
+ * latest after `limitMs`, or as soon as their agents reply again. That can be after a failure of this call,
+ * so `onGuard` receives for each guest a promise of whether it has ended up thawed.
  * @throws ShoalError `conflict` if a guest cannot be frozen, in which case `work` has not run; `timeout` if
  *   it is not certain that all stayed frozen until `work` had finished, and are thawed now.
  */
@@ -25,12 +27,14 @@ export async function whileGuestsFrozen<T>(
   signal: AbortSignal,
   work: () => Promise<T>,
   limitMs = frozenMsMax,
+  onGuard?: (isThawed: Promise<boolean>) => void,
 ): Promise<T> {
   const orders = guests.map(guest => {
     if (guest.agent) return { guest: { ...guest, agent: guest.agent }, limitMs }
     throw notFrozen(guest, 'it has no channel for a guest agent')
   })
   const guards = orders.map(order => new Guard(order))
+  for (const guard of guards) onGuard?.(guard.isThawed)
   const freeze = async (guard: Guard) => {
     const why = await guard.expect('frozen', signal)
     if (why !== null) throw notFrozen(guard.guest, why)
@@ -54,6 +58,14 @@ export async function whileGuestsFrozen<T>(
   }
 }
 
+/** Thaws a guest, for as long as that takes. Returns false if its process has ended first. */
+export async function thawGuest({ agent, ...guest }: Guest): Promise<boolean> {
+  if (!agent) return true
+  const guard = new Guard({ guest: { ...guest, agent }, limitMs: 0 })
+  guard.abandon()
+  return guard.isThawed
+}
+
 function notFrozen({ pid }: Guest, why: string): ShoalError {
   return new ShoalError('conflict', `cannot freeze the guest in process ${pid}`, {
     why,
@@ -64,6 +76,8 @@ function notFrozen({ pid }: Guest, why: string): ShoalError {
 /** The process that freezes one guest. */
 class Guard {
   readonly guest: Guest
+  /** Resolves when the process has ended, to whether it has left the guest thawed. */
+  readonly isThawed: Promise<boolean>
   readonly #process: ChildProcess
   readonly #reports: AsyncIterator<string>
 
@@ -78,6 +92,10 @@ class Guard {
     this.#reports = createInterface(this.#process.stdout!)[Symbol.asyncIterator]()
     // Either failure ends the reports.
     this.#process.on('error', () => undefined).stdin!.on('error', () => undefined)
+    this.isThawed = once(this.#process, 'exit').then(
+      ([status]) => status === 0,
+      () => false,
+    )
     this.#process.on('exit', (_status, signal) => {
       if (signal && order.limitMs > 0) new Guard({ ...order, limitMs: 0 }).abandon()
     })

@@ -1,6 +1,7 @@
 // The program that freezes one guest through its agent, and thaws it again. It outlives the process that has
 // started it (guest-freeze.ts): it thaws when its input closes or its time is up, and tries that for as long
 // as the guest runs. Its argument is a `GuardOrder` as JSON, and each line of its output a `GuardReport`.
+// It exits with 1 if the guest's process has ended before the thaw, as after a migration, and otherwise with 0.
 import { execFile } from 'node:child_process'
 import { randomInt } from 'node:crypto'
 import { connect } from 'node:net'
@@ -145,6 +146,7 @@ async function guard({ guest, limitMs }: GuardOrder): Promise<void> {
       await sleep(retryMs)
     }
   }
+  process.exitCode = 1
   throw new Error('its process has ended')
 }
 
@@ -152,4 +154,4 @@ for (const signal of ['SIGHUP', 'SIGINT', 'SIGTERM']) process.on(signal, () => u
 process.stdout.on('error', () => undefined)
 void guard(JSON.parse(process.argv[2]!))
   .catch(reportFailure)
-  .finally(() => process.stdout.write('', () => process.exit(0)))
+  .finally(() => process.stdout.write('', () => process.exit()))

@@ -13,7 +13,8 @@ export const rare = words(`
 
 /** The data plane's simulator proposes these, itself or through the crates `local` and `meta`. */
 export const ofDataSimulator = words(`
-  add_peer remove_peer leave_peer return_peer never_vote restore_vote set_cut_off set_exclusions set_longest_lease
+  add_peer remove_peer leave_peer return_peer never_vote restore_vote set_cut_off set_exclusions
+  set_longest_lease
   add_disk set_disk remove_disk adopt_disk return_disk give_up_disks take_back_disks
   announce_store mark_store_unfit report_replicas close_inventory confirm_time
   create_policy grow_policy set_pg_table set_settings set_preferred_zone

@@ -1,5 +1,6 @@
 // The API route that names the processes which use a volume. Only their own peer knows them, so the route
 // asks each peer that exports the volume. The check before a restart asks its peer in the same way.
+
 import { json } from 'node:stream/consumers'
 import { type Static, Type } from 'typebox'
 import { peerName } from '../../data/state.ts'
@@ -8,6 +9,7 @@ import { fencedClients } from '../../state/documents/flagged-clients.ts'
 import { findVolume } from '../../state/lookups.ts'
 import { endpoint, fillPath } from '../endpoints.ts'
 import { define, type RouteInput } from '../route.ts'
+import { readSettings } from './config.ts'
 import { Model, Name } from './schemas.ts'
 
 const askTimeoutMs = 3_000
@@ -78,10 +80,10 @@ export async function unverifiedClientsOf(calling: Calling, name: string): Promi
 
 /** Returns the mistake in a peer's settings that would keep its daemon from starting, if one is known. */
 export async function settingsErrorOf(calling: Calling, name: string): Promise<string | null> {
-  const { cluster, localClients, settings } = calling.services
+  const { cluster, localClients } = calling.services
   const peer = findPeer(await cluster.state(), name)
   if (peer.state === 'down') return null
-  if (peer.id === (await localClients()).self) return settings.show().error
+  if (peer.id === (await localClients()).self) return (await readSettings(calling.services)).error
   const reply = await ask<{ error: string | null }>(calling, peer.name, 'config.show', {})
   return reply?.error ?? null
 }

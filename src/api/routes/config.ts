@@ -1,6 +1,10 @@
 // The API route that shows the settings of this peer. None of them is a secret.
 import { Type } from 'typebox'
+import type { ConfigView } from '../../common/config-report.ts'
+import { whyTooOld } from '../../common/older-daemon.ts'
+import { programVersion } from '../../common/version.ts'
 import { define } from '../route.ts'
+import type { Services } from '../services.ts'
 import { Nullable } from './schemas.ts'
 
 const Value = Type.Union([
@@ -34,6 +38,15 @@ export const configRoutes = {
       }),
       worksWithoutCluster: true,
     },
-    async ({ services }) => services.settings.show(),
+    ({ services }) => readSettings(services),
   ),
+}
+
+/** Returns the settings of this peer, with the reason why its daemon would not start again. */
+export async function readSettings({ settings, versions, cluster }: Services): Promise<ConfigView> {
+  const view = settings.show()
+  const [installed, running] = [programVersion(), versions().control]
+  const state = installed === running ? null : await cluster.state().catch(() => null)
+  const isAtNewestLevel = state !== null && state.level >= state.level_newest
+  return { ...view, error: view.error ?? whyTooOld(installed, running, isAtNewestLevel) }
 }

@@ -65,13 +65,14 @@ export const recycleBinRoutes = {
       params: ByName,
       body: Type.Object({
         name: OrNull(Type.String({ description: 'the new name; by default the former one' })),
+        thin: Type.Optional(Type.Boolean({ description: 'let a thick volume reserve no space' })),
       }),
       reply: VolumeSchema,
     },
     async ({ services: { recycleBin, volumes }, caller, params, body }) => {
       // A restore sets the labels of the volume again.
       if (caller.prefix !== null) refuseSelectingLabels(caller, await recycleBin.show(params.name))
-      return volumes.show(await recycleBin.restore(params.name, body.name))
+      return volumes.show(await recycleBin.restore(params.name, body.name, body.thin))
     },
   ),
   'volume.purge': define(

@@ -15,13 +15,7 @@ import {
   verificationRemarks,
 } from './remarks.ts'
 import { type Remark, type Report, resultOf } from './report.ts'
-import {
-  listPeers,
-  refuseOtherRun,
-  removeScratch,
-  type Session,
-  withScratchLock,
-} from './scratch.ts'
+import { claimScratch, listPeers, refuseOtherRun, removeScratch, type Session } from './scratch.ts'
 
 /**
  * The options of `shoal qualify`. If `drill` is set, that failure drill runs instead of the

@@ -63,7 +63,10 @@ export async function refuseOtherRun({ api }: Connected): Promise<void> {
  * together, only the one that succeeds may remove scratch volumes later.
  * @throws ShoalError `busy` if another run was first.
  */
-export async function claimScratch({ api, policy }: Pick<Session, 'api' | 'policy'>): Promise<void> {
+export async function claimScratch({
+  api,
+  policy,
+}: Pick<Session, 'api' | 'policy'>): Promise<void> {
   const volume = { name: `${scratchPrefix}lock`, size: 2 ** 20, block_size: 4096 } as const
   const body = { ...volume, policy: policy.name, labels: { [scratchLabel]: 'lock' } }
   await api.call('volume.create', { body }).catch(thrown => {

@@ -15,13 +15,16 @@ export default class VolumeRestore extends ShoalCommand {
   }
   static override flags = {
     as: Flags.string({ description: 'restore the volume under this name', helpValue: 'NAME' }),
+    'no-thick': Flags.boolean({
+      description: 'make a thick volume thin, so that it reserves no space',
+    }),
   }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(VolumeRestore)
     const volume = await this.client(flags).call('volume.restore', {
       params: { name: args.name },
-      body: { name: flags.as ?? null },
+      body: { name: flags.as ?? null, ...(flags['no-thick'] && { thin: true }) },
     })
     this.print(flags.json, volume, () => `restored volume ${volume.name}`)
   }

@@ -38,6 +38,9 @@ export async function controlMetrics(
   diskHealth: DiskHealthMonitor,
   spaceWatch: SpaceWatch,
 ): Promise<string> {
+  const isMember = peer.isConnected && peer.peerId !== null
+  // Metrics matter most during a failure, so an unreadable source must not fail the request.
+  const found = isMember ? await status().catch(() => undefined) : undefined
   const lines = [
     '# HELP shoal_build_info Version of the control process.',
     '# TYPE shoal_build_info gauge',
@@ -52,9 +55,7 @@ export async function controlMetrics(
   ]
   // Each request would outlast the scrape.
   if (peer.isHung) return `${lines.join('\n')}\n`
-  // Metrics matter most during a failure, so an unreadable source must not fail the request.
-  if (peer.isConnected && peer.peerId !== null) {
-    const found = await status().catch(() => undefined)
+  if (isMember) {
     if (found) lines.push(...healthLines(found), ...capacityLines(found))
     const state = await cluster.state().catch(() => undefined)
     if (state) lines.push(...peerLines(state, peer.peerId))

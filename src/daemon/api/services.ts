@@ -19,9 +19,9 @@ import { ScrubSchedule } from '../../disk/scrub-schedule.ts'
 import { readSmart } from '../../disk/smartctl.ts'
 import { storagePaths } from '../../disk/storage-paths.ts'
 import { askDrive, WriteCacheWatch } from '../../disk/write-cache.ts'
-import { whileFrozen } from '../../filesystems/freeze.ts'
+import { thawDevice, whileFrozen } from '../../filesystems/freeze.ts'
 import { Fstab } from '../../filesystems/fstab.ts'
-import { whileGuestsFrozen } from '../../filesystems/guest-freeze.ts'
+import { thawGuest, whileGuestsFrozen } from '../../filesystems/guest-freeze.ts'
 import { findGuests } from '../../filesystems/guests.ts'
 import { Capacity } from '../../services/cluster/capacity/capacity.ts'
 import type { SmartData } from '../../services/cluster/disks/smart-findings.ts'
@@ -148,7 +148,7 @@ export function buildServices(init: ServicesInit): Services {
   const members = memberServices(init)
   const disks = diskServices(init, diskHealth)
   const parts = { ...attachments, ...disks, ...transfer, ...members, movement, placement, volumes }
-  const recycleBin = new RecycleBin(cluster, usage)
+  const recycleBin = new RecycleBin(cluster, usage, capacity)
   const ofTasks = taskServices(init, { ...parts, ...space, recycleBin })
   const scrubs = async () => (await readDiskReports(cluster, peer)).scrubs()
   const services: Services = {
@@ -225,16 +225,13 @@ async function readEvents(cluster: ClusterPort, { after, limit, prefix }: EventQ
 function spaceServices({ cluster, clock, peer, config }: ServicesInit, capacity: Capacity) {
   const readFreeSpace: ReadFreeSpace = state => capacity.freeSpace(state)
   const spaceLimits = new SpaceLimiter(cluster, readFreeSpace)
+  const machine = { findGuests, whileGuestsFrozen, whileFrozen, thawGuest, thawDevice }
+  const freezer = new Freezer(cluster, { ...machine, selfId: () => peer.peerId })
   const snapshots = new Snapshots(cluster, {
     clock,
     random: systemRandom,
     refuseExcess: (state, volumes) => spaceLimits.refuseExcess(state, volumes),
-    freezer: new Freezer(cluster, {
-      selfId: () => peer.peerId,
-      findGuests,
-      whileGuestsFrozen,
-      whileFrozen,
-    }),
+    freezer,
   })
   const spaceWatch = new SpaceWatch(cluster, clock, readFreeSpace)
   const projectMeter = new ProjectMeter(cluster, spaceWatch)
@@ -242,7 +239,7 @@ function spaceServices({ cluster, clock, peer, config }: ServicesInit, capacity:
     [...(config['oidc.groups'] ?? [])].flatMap(([name, one]) =>
       one.project === project ? name : [],
     )
-  return { snapshots, spaceWatch, projects: new Projects(cluster, groupsOf), projectMeter }
+  return { snapshots, freezer, spaceWatch, projects: new Projects(cluster, groupsOf), projectMeter }
 }
 
 function transferServices(

@@ -8,7 +8,10 @@ import type { Address, ClusterState } from '../../data/state.ts'
 import { clientStatus } from '../../services/cluster/health/client-status.ts'
 import { clusterStatus, type StatusView } from '../../services/cluster/health/status.ts'
 import type { HealthSources, LocalContext } from '../../services/cluster/health-source.ts'
-import { clientFindings } from '../../services/volume/health/client-findings.ts'
+import {
+  clientFindings,
+  restrictedGuestFindings,
+} from '../../services/volume/health/client-findings.ts'
 import { LocalClients } from '../../services/volume/local-clients.ts'
 import { isRestricted } from '../../state/grants.ts'
 import { healthSources } from '../health-sources.ts'
@@ -33,11 +36,14 @@ type StatusServices = Pick<
  * Returns the status as this peer sees it.
  * @throws ShoalError `unavailable` or `timeout` if the data process does not respond.
  */
-export async function readStatus(init: StatusInit, services: StatusServices): Promise<StatusView> {
+export function readStatus(init: StatusInit, services: StatusServices): Promise<StatusView> {
+  return init.peer.unlessHung(() => gatherStatus(init, services)).catch(explainTimeout)
+}
+
+async function gatherStatus(init: StatusInit, services: StatusServices): Promise<StatusView> {
   const { cluster, config, peer } = init
   const self = peer.peerId
-  if (peer.isHung) explainTimeout(new ShoalError('timeout', 'it does not answer its heartbeats'))
-  const state = await cluster.state().catch(explainTimeout)
+  const state = await cluster.state()
   const [time, data, movement, network, local] = await Promise.all([
     cluster.time(),
     cluster.data.request('status.get', { elsewhere: true }),
@@ -77,7 +83,7 @@ function explainTimeout(thrown: unknown): never {
   if (!(thrown instanceof ShoalError) || thrown.code !== 'timeout') throw thrown
   throw new ShoalError('timeout', 'the data process of this peer does not respond', {
     why: thrown.message,
-    next: 'run shoal status on another peer; here, check the kernel log, and restart shoal',
+    next: 'run shoal status on another peer; here, the process is restarted after a minute, unless the system disk hangs: check the kernel log',
   })
 }
 
@@ -88,7 +94,13 @@ async function localSources(
 ): Promise<HealthSources<LocalContext>> {
   const flagged = await new LocalClients(cluster).flagged()
   return {
-    clients: ({ state, self }) => clientFindings(state, self, flagged),
+    clients: ({ state, self, reports }) => [
+      ...clientFindings(state, self, flagged),
+      ...restrictedGuestFindings(
+        state,
+        reports.disksWhere(disk => disk.full !== 'no'),
+      ),
+    ],
     handovers: ({ state }) => handovers.findings(state),
   }
 }

@@ -1,5 +1,5 @@
 // Supervises the data process for as long as the control process runs. `DataLink` connects to a
-// running data process, starts one if there is none, and repeats this whenever it exits. All
+// running data process, starts one if there is none, and repeats this whenever it exits or hangs. All
 // requests of the services go through its connection. If the two processes have different protocol
 // versions, it has the one replaced that is not of the installed version.
 
@@ -8,7 +8,13 @@ import { type Clock, poll, sleep } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
 import { DataClient, type DataPort } from '../../data/client.ts'
-import type { DataEvent, DataMethods, Hello, MethodName } from '../../data/protocol.ts'
+import {
+  type DataEvent,
+  type DataMethods,
+  type Hello,
+  type MethodName,
+  timeoutMs,
+} from '../../data/protocol.ts'
 
 /** Delay between attempts to connect to a data process that is starting. */
 const retryMs = 25
@@ -22,6 +28,8 @@ const replaceMs = 5_000
  * regards the control process as dead.
  */
 const heartbeatMs = 5_000
+/** A data process that has answered nothing for this long is killed, so that it is restarted. */
+const hungMsMax = 60_000
 /**
  * The delay before the data process is restarted. I/O stalls until the restart, so only a process
  * in a crash loop is delayed.
@@ -51,6 +59,8 @@ export interface DataLinkInit {
   onDisconnect: () => void
   /** Called at each heartbeat, with whether the data process has left the last two unanswered. */
   onHeartbeat?: (isHung: boolean) => void
+  /** Returns whether a data process that hangs may be killed. Without it, none is. */
+  mayKill?: () => boolean
   /** Called before each start of a data process. */
   onStart: () => Promise<void> | void
   /** Called if another version has been installed, so that the control process must be restarted. */
@@ -78,6 +88,8 @@ export class DataLink implements DataPort {
    * cause, because a killed process logs nothing.
    */
   #lastLogLine: string | undefined
+  /** For how long the running process has left the attempts to connect unanswered. */
+  #unansweredMs = 0
   #running: Promise<void> | undefined
 
   constructor(init: DataLinkInit) {
@@ -165,6 +177,7 @@ export class DataLink implements DataPort {
       const { client, hello } = await DataClient.connect({ socketPath, clock, onEvent, onClose })
       this.#client = client
       this.#lastLogLine = undefined
+      this.#unansweredMs = 0
       log.info({ pid: hello.pid, version: hello.version }, 'attached to the data process')
       this.#init.onConnect(hello)
       this.#scheduleHeartbeat(client)
@@ -172,7 +185,10 @@ export class DataLink implements DataPort {
     } catch (thrown) {
       if (!(thrown instanceof ShoalError) || thrown.code === 'unavailable') return undefined
       if (thrown.code === 'unsupported') await this.#resolveMismatch(thrown.message)
-      else log.error({ err: thrown }, 'the data process rejected the connection')
+      else if (thrown.code === 'timeout') {
+        this.#unansweredMs += timeoutMs('hello')
+        this.#killIfHung(this.#unansweredMs)
+      } else log.error({ err: thrown }, 'the data process rejected the connection')
       return undefined
     }
   }
@@ -203,6 +219,8 @@ export class DataLink implements DataPort {
     const { clock, onHeartbeat } = this.#init
     clock.after(heartbeatMs, () => {
       if (this.#client !== client) return
+      // Heartbeats are counted, and not the time, because this process may have been paused too.
+      this.#killIfHung(unanswered.count * heartbeatMs)
       onHeartbeat?.(unanswered.count++ >= 2)
       const onAnswer = () => {
         unanswered.count = 0
@@ -211,6 +229,16 @@ export class DataLink implements DataPort {
       client.hello().then(onAnswer, () => undefined)
       this.#scheduleHeartbeat(client, unanswered)
     })
+  }
+
+  #killIfHung(silentMs: number): void {
+    const { process, log, mayKill } = this.#init
+    if (silentMs < hungMsMax || !mayKill?.()) return
+    log.error({ silent_ms: silentMs }, 'the data process does not answer; killing it')
+    this.#unansweredMs = 0
+    process.signal('SIGKILL')
+    // A thread that waits for a drive would keep the socket open.
+    this.#client?.close()
   }
 
   async #startOrWait(): Promise<void> {

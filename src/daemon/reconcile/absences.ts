@@ -3,6 +3,7 @@
 // the meantime. `ReconcileLoop` owns the tracker, and `decide` calls the planning function.
 
 import type { Command } from '../../data/command.ts'
+import { Collection, writeCommands, writesPerCommandMax } from '../../data/documents.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { worthGivingUp } from '../../services/cluster/planning/worth-giving-up.ts'
 
@@ -79,20 +80,26 @@ function isIn(state: ClusterState, peerId: number): boolean {
 interface ObservedAbsence {
   /** The start time in the cluster state. It only identifies the absence. */
   sinceMs: number
-  /** For how long this process has observed the absence. */
+  /** For how long the absence has been observed. */
   lastedMs: number
 }
+
+/** The durations that a leader has last recorded, by `peer-ID` or `disk-ID`. */
+const recordedAbsences = new Collection<ObservedAbsence>('absence')
+/** The share of `rebuild_after_ms` after which a duration is recorded again. */
+const recordedShare = 0.1
+/** A short absence, such as that of a reboot, is not worth a record. */
+const recordGapMsMin = 60_000
 
 /**
  * Measures how long peers and disks have been down, on the local monotonic clock.
  *
  * Timestamps in the cluster state are unsuitable: the cluster time may be stepped, and it includes
- * outages of the whole cluster. Every peer counts, so that a new leader continues the wait. Only a
- * restarted control process counts from zero, so it may give up a disk late, but never early.
+ * outages of the whole cluster. Every peer counts, so that a new leader continues the wait. A restarted
+ * control process continues from the leader's last record, so it may give up a disk late, but never early.
  */
 export class AbsenceTracker {
-  #peers: ReadonlyMap<number, ObservedAbsence> = new Map()
-  #disks: ReadonlyMap<number, ObservedAbsence> = new Map()
+  #absences: ReadonlyMap<string, ObservedAbsence> = new Map()
   /** The time of the last update, unless it found no leader. */
   #updatedMs: number | undefined
 
@@ -103,27 +110,43 @@ export class AbsenceTracker {
   update(state: ClusterState, monotonicMs: number, nowMs: number): AbsenceTimes {
     const passedMs = state.reachable ? monotonicMs - (this.#updatedMs ?? monotonicMs) : 0
     this.#updatedMs = state.reachable ? monotonicMs : undefined
-    const peers = state.peers_down.map(({ peer, since_ms }): [number, number] => [peer, since_ms])
-    const disks = state.disks_down.map(({ disk, since_ms }): [number, number] => [disk, since_ms])
-    this.#peers = carryOver(this.#peers, peers, passedMs)
-    this.#disks = carryOver(this.#disks, disks, passedMs)
+    const away = [
+      ...state.peers_down.map(one => ({ key: `peer-${one.peer}`, sinceMs: one.since_ms })),
+      ...state.disks_down.map(one => ({ key: `disk-${one.disk}`, sinceMs: one.since_ms })),
+    ]
+    const absences = new Map(
+      away.map(({ key, sinceMs }) => {
+        const own = this.#absences.get(key)
+        const ownMs = own?.sinceMs === sinceMs ? own.lastedMs + passedMs : 0
+        return [key, { sinceMs, lastedMs: Math.max(ownMs, recordedMs(state, key, sinceMs)) }]
+      }),
+    )
+    this.#absences = absences
     return {
-      ofPeer: peer => this.#peers.get(peer)?.lastedMs ?? 0,
-      ofDisk: disk => this.#disks.get(disk)?.lastedMs ?? 0,
+      ofPeer: peer => absences.get(`peer-${peer}`)?.lastedMs ?? 0,
+      ofDisk: disk => absences.get(`disk-${disk}`)?.lastedMs ?? 0,
       nowMs,
     }
   }
+
+  /** Returns the command that records the durations which have grown, and drops those that have ended. */
+  record(state: ClusterState): Command[] {
+    const limitMs = state.settings.rebuild_after_ms
+    const gapMs = Math.max(recordGapMsMin, recordedShare * limitMs)
+    const grown = [...this.#absences].filter(([key, { sinceMs, lastedMs }]) => {
+      const knownMs = recordedMs(state, key, sinceMs)
+      return knownMs < limitMs && lastedMs - knownMs >= gapMs
+    })
+    const ended = [...recordedAbsences.all(state).keys()].filter(key => !this.#absences.has(key))
+    const writes = [
+      ...grown.map(([key, absence]) => recordedAbsences.write(state, key, absence)),
+      ...ended.map(key => recordedAbsences.write(state, key, undefined)),
+    ]
+    return writeCommands(writes.slice(0, writesPerCommandMax))
+  }
 }
 
-function carryOver(
-  before: ReadonlyMap<number, ObservedAbsence>,
-  away: readonly [number, number][],
-  passedMs: number,
-): ReadonlyMap<number, ObservedAbsence> {
-  return new Map(
-    away.map(([id, sinceMs]) => {
-      const known = before.get(id)
-      return [id, { sinceMs, lastedMs: known?.sinceMs === sinceMs ? known.lastedMs + passedMs : 0 }]
-    }),
-  )
+function recordedMs(state: ClusterState, key: string, sinceMs: number): number {
+  const recorded = recordedAbsences.get(state, key)
+  return recorded?.sinceMs === sinceMs ? recorded.lastedMs : 0
 }

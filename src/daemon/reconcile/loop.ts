@@ -136,6 +136,7 @@ export class ReconcileLoop {
     )
     const nowMs = await this.#cluster.nowMs()
     const absences = this.#absences.update(state, this.#init.clock.monotonicMs(), nowMs)
+    await this.#proposeAll(this.#absences.record(state))
     const liveness = sessions.map(one => `${one.peer}:${one.isLive}`)
     const { backoffMsMax } = this.#init.limits
     const withoutRoom = disksInJoinBackoff(state, nowMs, backoffMsMax)

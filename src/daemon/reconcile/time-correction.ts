@@ -1,5 +1,6 @@
 // Ends the suspension of expiry that follows a long outage of the whole cluster, without the operator
-// (docs/internals/time.md, rule T8). It also notices an outage that a cluster time which was ahead has hidden.
+// (docs/internals/time.md, rule T8). It also notices an outage that a cluster time which was ahead has
+// hidden.
 
 import type { Clock } from '../../common/clock.ts'
 import type { Loop, Loops } from '../../common/loop.ts'

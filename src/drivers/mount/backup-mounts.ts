@@ -54,6 +54,17 @@ export function backupMountAt(dir: string): BackupMount | undefined {
     .find(one => one.dir === dir)
 }
 
+/**
+ * Returns the mount of the backup export `id` if a plain umount(8) has ended it. Its loop device
+ * disappears with its last mount, in whichever namespace that was.
+ */
+export function abandonedMount(id: string): BackupMount | undefined {
+  if (process.getuid?.() !== 0 || !existsSync(recordPath(id))) return undefined
+  const mount: BackupMount = JSON.parse(readFileSync(recordPath(id), 'utf8'))
+  const isInUse = readdirSync('/sys/dev/block').some(device => isLoopOf(id, device))
+  return mount.type === null || isInUse ? undefined : mount
+}
+
 /** Mounts and unmounts backups on the local peer. Both need root. */
 export class BackupMounter {
   readonly #api: ApiClient
@@ -197,12 +208,14 @@ function isRequested(mount: BackupMount, request: BackupMountRequest): boolean {
 
 /** Returns the mounts of the file system of a backup, in the namespace of this process. */
 async function mountsOf(id: string): Promise<MountEntry[]> {
+  return (await ownMounts()).filter(({ device }) => isLoopOf(id, device))
+}
+
+/** Returns whether the device with this number is a loop device on the backup export `id`. */
+function isLoopOf(id: string, device: string): boolean {
   const paths = Object.values(devicesOf(id)).map(one => one.path)
-  const isOnImage = ({ device }: MountEntry) => {
-    const file = `/sys/dev/block/${device}/loop/backing_file`
-    return existsSync(file) && paths.includes(readFileSync(file, 'utf8').trim())
-  }
-  return (await ownMounts()).filter(isOnImage)
+  const file = `/sys/dev/block/${device}/loop/backing_file`
+  return existsSync(file) && paths.includes(readFileSync(file, 'utf8').trim())
 }
 
 function recordPath(id: string): string {

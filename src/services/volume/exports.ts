@@ -2,8 +2,9 @@
 // socket of this peer. The data process serves it; this service validates requests and explains
 // refusals. It also lists and deletes iSCSI exports, which `iscsi/` creates.
 
-import { existsSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { poll } from '../../common/clock.ts'
 import { coalesce } from '../../common/coalesce.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { labelsMax, serialLabel } from '../../common/labels.ts'
@@ -54,6 +55,9 @@ import type { SocketUsers } from './socket-users.ts'
 import { type ExportView, exportView, nvmeExportViews, targetAsExport } from './volume-view.ts'
 
 const serveTimeoutMs = 30_000
+/** How long the socket of an export that is served may take to open. */
+const listenTimeoutMs = 5_000
+const listenPollMs = 20
 /** The size of `sun_path`, without its terminating zero (unix(7)). */
 const socketPathBytesMax = 107
 
@@ -212,6 +216,7 @@ export class Exports {
         )
       })
       await this.#untilServed(volumes)
+      await this.#untilListening(ids)
       await this.shareSockets()
     }
     const state = await this.#cluster.state()
@@ -219,6 +224,24 @@ export class Exports {
       exports: state.exports.filter(one => ids.has(one.volume)).map(one => exportView(state, one)),
       skipped,
     }
+  }
+
+  /** Waits for the sockets of this peer's exports of these volumes. @throws ShoalError `io`. */
+  async #untilListening(volumes: ReadonlySet<number>): Promise<void> {
+    const { exports } = await this.#cluster.state()
+    const own = exports.filter(one => volumes.has(one.volume) && this.#hasOwnSocket(one))
+    const missing = () => own.map(one => socketOf(one)!).filter(path => !isSocket(path))
+    await poll(listenTimeoutMs, listenPollMs, () => missing().length === 0 || undefined)
+    const [path, ...others] = missing()
+    if (path === undefined) return
+    const more = others.length > 0 ? `, and ${others.length} more` : ''
+    throw new ShoalError(
+      'io',
+      `the exports have moved, but the socket ${path} is not open${more}`,
+      {
+        next: 'see the cause in log/data.log in the peer directory',
+      },
+    )
   }
 
   /**
@@ -512,4 +535,8 @@ function isUnavailable(thrown: unknown): boolean {
 function holdOf(state: ClusterState, id: number): { name_reserved?: boolean } {
   const volume = state.held_names.length > 0 && volumeWithId(state, id)
   return volume && isReserved(state, nbdClaim(volume)) ? { name_reserved: true } : {}
+}
+
+function isSocket(path: string): boolean {
+  return existsSync(path) && statSync(path).isSocket()
 }

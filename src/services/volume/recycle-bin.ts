@@ -5,6 +5,7 @@ import type { Static } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import { engineNameLabel, type Labels } from '../../common/labels.ts'
 import { checkNewVolumeName } from '../../common/names.ts'
+import { formatSize } from '../../common/units.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import {
   type ClusterState,
@@ -18,6 +19,7 @@ import {
 import { volumeNamed } from '../../data/state-delta.ts'
 import { refuseIfAttached } from '../../state/exports/held-elsewhere.ts'
 import { findVolume, recycledNamed, volumeWithId } from '../../state/lookups.ts'
+import type { Capacity } from '../cluster/capacity/capacity.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
 import type { DeletedVolumeSchema } from './schemas.ts'
 import { refuseUndeletable } from './snapshots/guards.ts'
@@ -33,8 +35,10 @@ export type DeletedVolumeView = Static<typeof DeletedVolumeSchema>
 export class RecycleBin {
   readonly #cluster: ClusterPort
   readonly #measure: MeasureVolumes
+  readonly #capacity: Pick<Capacity, 'ofPolicy'>
 
-  constructor(cluster: ClusterPort, measure: MeasureVolumes) {
+  constructor(cluster: ClusterPort, measure: MeasureVolumes, capacity: Pick<Capacity, 'ofPolicy'>) {
+    this.#capacity = capacity
     this.#cluster = cluster
     this.#measure = measure
   }
@@ -95,19 +99,40 @@ export class RecycleBin {
 
   /**
    * Takes a volume out of the bin, and returns its name: `wanted`, or by default its former one.
-   * @throws ShoalError `exists` if that name is taken.
+   * With `asThin`, a thick volume becomes thin.
+   * @throws ShoalError `exists` if that name is taken; `no_space` if a thick volume does not fit.
    */
-  async restore(name: string, wanted: string | null): Promise<string> {
+  async restore(name: string, wanted: string | null, asThin = false): Promise<string> {
+    if (!asThin) await this.#refuseUnreservable(name)
     return this.#cluster.change(state => {
       const volume = findRecycled(state, name)
       const to = wanted === null ? volume.recycled.name : checkNewVolumeName(wanted)
       if (volumeNamed(state, to)) throw nameTaken(`volume ${to} already exists`, volume)
       refuseOvercommit(state, volume.policy, volume.size_bytes)
       const labels = restoredLabels(state, volume, to)
+      const restore = { type: 'restore_volume', volume: volume.id, name: to, labels } as const
       return {
-        writes: { type: 'restore_volume', volume: volume.id, name: to, labels },
+        writes: asThin
+          ? [restore, { type: 'set_thick', volume: volume.id, is_thick: false }]
+          : restore,
         reply: () => to,
       }
+    })
+  }
+
+  /** A volume reserves nothing in the bin, and must not take back space that others have been promised. */
+  async #refuseUnreservable(name: string): Promise<void> {
+    const state = await this.#cluster.state()
+    const volume = findRecycled(state, name)
+    if (!volume.is_thick) return
+    const { available } = await this.#capacity.ofPolicy(policyName(state, volume.policy))
+    const used = (await this.#measure(state, [volume])).get(volume.id)?.bytes ?? 0
+    // The blocks that a snapshot holds must be reserved once more.
+    const needed = volume.size_bytes - (snapshotsOf(volume).length > 0 ? 0 : used)
+    if (available === null || needed <= available) return
+    throw new ShoalError('no_space', `the space for the thick volume ${name} cannot be reserved`, {
+      why: `it needs ${formatSize(needed)}, and ${formatSize(available)} is available`,
+      next: `add disks or delete data (shoal df), or: shoal volume restore ${name} --no-thick`,
     })
   }
 

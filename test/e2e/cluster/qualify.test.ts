@@ -71,7 +71,11 @@ test('other volumes are neither overwritten, endangered nor cleaned up', async (
 test('of two runs that start together, only one proceeds', async () => {
   const api = cluster.api()
   const session = { api, policy: await api.call('policy.show', { params: { name: 'default' } }) }
-  const claim = () => claimScratch(session).then(() => 'first', error => error.code)
+  const claim = () =>
+    claimScratch(session).then(
+      () => 'first',
+      error => error.code,
+    )
   assert.equal((await Promise.all([claim(), claim()])).sort(), ['busy', 'first'])
 })
 

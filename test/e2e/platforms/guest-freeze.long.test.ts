@@ -150,6 +150,28 @@ test('the guest is thawed when the process that guards the freeze is killed', as
   await failure(whileGuestsFrozen([guest], signal, killGuard), 'timeout')
 })
 
+test('a detached volume of a group is not marked as frozen', async () => {
+  await createVolume(site.api, 'idle', size)
+  await site.run(`snapshot create system@mixed idle@mixed --freeze --peer ${host}`)
+  assert.match(await site.run('snapshot list system@mixed'), /^consistency:? +frozen$/m)
+  assert.match(await site.run('snapshot list idle@mixed'), /^consistency:? +crash-consistent$/m)
+})
+
+test('the guest is thawed after both the daemon and its guard were killed', async () => {
+  const { hasBegun, resume } = agent.stall()
+  const command = site.shoal(host, 'snapshot', 'create', 'system@twice', '--freeze')
+  await until('the start of the freeze', hasBegun)
+  const daemon = site.peer(host).pid!
+  const guard = Number(await tool('pgrep', '-P', `${daemon}`, '-f', 'guest-guard'))
+  for (const pid of [daemon, guard]) process.kill(pid, 'SIGKILL')
+  await command
+  resume()
+  await until('the freeze', () => agent.isFrozen())
+  await site.act('start', host)
+  await untilThawed()
+  await site.run(`snapshot create system@after --freeze --peer ${host}`)
+})
+
 test('the guest is thawed if the daemon dies before a slow freeze takes effect', async () => {
   const { hasBegun, resume } = agent.stall()
 

@@ -370,9 +370,8 @@ test('a mount outlives a crash of the peer, and is cleaned up after a plain umou
   await reading
   const { id } = (await exportsNow())[0]!
   await tool('umount', mountPoint)
-  await site.run(`umount ${mountPoint}`)
+  await until('the cleanup', () => !existsSync(`/run/shoal-backup-mounts/${id}`))
   await assertNothingLeft()
-  assert.not(existsSync(`/run/shoal-backup-mounts/${id}`))
   assert.not.match(await tool('losetup', '--list'), id)
 })
 

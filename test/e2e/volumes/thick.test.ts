@@ -27,6 +27,18 @@ before(test, async () => {
   await demo.up('--peers', '1', '--disk-size', '96MiB', '--no-volume')
   await createPolicy(api(), 'one', { copies: 1, pg_count: 4 })
   await createVolume(api(), 'thin', 2 ** 30, 'one')
+  await demo.json(
+    'p1',
+    'volume',
+    'create',
+    'spare',
+    '--size',
+    '32MiB',
+    '--policy',
+    'one',
+    '--thick',
+  )
+  await api().call('volume.delete', { params: { name: 'spare' } })
 })
 test.after(() => demo.down())
 
@@ -50,6 +62,18 @@ test('a snapshot or a growth without space is refused, until the volume is thin'
   assert.match(await refusal('volume', 'resize', 'thick', '64MiB'), 'cannot be reserved')
   await demo.json('p1', 'volume', 'set', 'thick', '--no-thick')
   await demo.json('p1', 'snapshot', 'create', 'thick@s')
+})
+
+test('a thick volume returns from the recycle bin only if it fits, or as a thin one', async () => {
+  assert.match(await refusal('volume', 'restore', 'spare'), 'volume restore spare --no-thick')
+  const restored = await demo.json<{ thick: boolean }>(
+    'p1',
+    'volume',
+    'restore',
+    'spare',
+    '--no-thick',
+  )
+  assert.is(restored.thick, false)
 })
 
 test.run()

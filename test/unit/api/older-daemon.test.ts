@@ -7,7 +7,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { ApiClient } from '../../../src/api/client.ts'
 import { ShoalError, toProblem } from '../../../src/common/errors.ts'
-import { refuseOlderDaemon } from '../../../src/common/older-daemon.ts'
+import { refuseOlderDaemon, whyTooOld } from '../../../src/common/older-daemon.ts'
 import { programVersion } from '../../../src/common/version.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
@@ -81,6 +81,14 @@ test('a driver does not take a missing route for a missing object, until the res
   await failure(show(), 'unsupported')
   version = programVersion()
   await failure(show(), 'not_found')
+})
+
+test('an installed release is too old only for the level of a later one', () => {
+  assert.match(whyTooOld('2.0.0', '3.0.1', true)!, 'install 3.0.1 again')
+  assert.equal(
+    [whyTooOld('2.0.0', '3.0.1', false), whyTooOld('3.0.0', '3.1.0', true)],
+    [null, null],
+  )
 })
 
 test.run()

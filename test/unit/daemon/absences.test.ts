@@ -4,6 +4,7 @@ import * as assert from 'uvu/assert'
 import { AbsenceTracker, planAbsences } from '../../../src/daemon/reconcile/absences.ts'
 import { planCancels } from '../../../src/daemon/reconcile/joins.ts'
 import { planPeerStates } from '../../../src/daemon/reconcile/liveness.ts'
+import { withDocument } from '../../../src/data/documents.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { absenceTimes } from '../../helpers/fixtures/absence-times.ts'
 import {
@@ -236,5 +237,24 @@ absences('the duration restarts with each absence and each leadership', () => {
   state.reachable = true
   assert.equal([away(20), away(24)], [2, 6], 'only the time without a leader does not count')
 })
+
+absences(
+  'a leader whose control process restarts every three minutes still gives a disk up',
+  () => {
+    let state = four(one => goneSince(one, 3, 1))
+    let tracker = new AbsenceTracker()
+    const pass = (at: number) => {
+      if (at % 3 === 0) tracker = new AbsenceTracker()
+      const times = tracker.update(state, at * minute, 0)
+      for (const command of tracker.record(state))
+        if (command.type === 'write_documents') state = command.writes.reduce(withDocument, state)
+      return planAbsences(state, times).length > 0
+    }
+    assert.is(Array.from({ length: 20 }, (_, at) => pass(at)).indexOf(true), 14)
+    state = { ...state, peers_down: [] }
+    pass(20)
+    assert.equal(state.documents, [])
+  },
+)
 
 absences.run()

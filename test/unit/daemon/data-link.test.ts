@@ -62,7 +62,7 @@ const fastHeartbeatClock: Clock = {
   after: (ms, call) => systemClock.after(ms === 5_000 ? 1 : ms, call),
 }
 
-function make(clock = systemClock) {
+function make(clock = systemClock, mayKill = () => false) {
   const socketPath = join(dir, `${sockets++}.sock`)
   const runner = new FakeRunner(socketPath)
   const seen: string[] = []
@@ -79,6 +79,7 @@ function make(clock = systemClock) {
     onConnect: () => seen.push('connect'),
     onDisconnect: () => seen.push('disconnect'),
     onHeartbeat: isHung => hangs.push(isHung),
+    mayKill,
     onStart: () => undefined,
     onOutdated: () => seen.push('outdated'),
   })
@@ -175,6 +176,23 @@ link('reports a data process that answers no heartbeat, until it does', async ()
   hangs.length = 0
   overrides.delete('hello')
   assert.ok(await poll(hangGuardMs, 5, () => hangs.includes(false) || undefined))
+  await dataLink.stop(hangGuardMs)
+})
+
+link('replaces a data process that keeps hanging, once that is permitted', async () => {
+  let refusals = 0
+  const { link: dataLink, runner, seen } = make(fastHeartbeatClock, () => ++refusals > 3)
+  dataLink.start()
+  await connected(dataLink)
+  runner.data!.overrides.set('hello', () => {
+    throw new ShoalError('timeout', 'no answer')
+  })
+  assert.ok(await poll(hangGuardMs, 5, () => seen[2]))
+  assert.equal(
+    [seen.slice(0, 3), runner.signals[0]],
+    [['connect', 'disconnect', 'connect'], 'SIGKILL'],
+  )
+  assert.ok(refusals > 3)
   await dataLink.stop(hangGuardMs)
 })
 

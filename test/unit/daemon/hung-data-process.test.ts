@@ -36,4 +36,17 @@ test('once it has missed its heartbeats, the status and the metrics do not wait 
   }
 })
 
+test('a status that is already waiting ends when the heartbeats are missed', async () => {
+  const { api, data, peer, close } = await startApi(one => Object.assign(one, { selfId: 1 }))
+  try {
+    data.overrides.set('state.get', () => {
+      peer.recordHeartbeat(true)
+      return new Promise(() => undefined)
+    })
+    assert.match((await failure(api.call('status.show'), 'timeout')).why!, 'heartbeats')
+  } finally {
+    await close()
+  }
+})
+
 test.run()

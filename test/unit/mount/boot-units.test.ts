@@ -59,6 +59,26 @@ test('the users of a mount that was added after the boot are left to the operato
   assert.equal(abandonedUnits(units, 'multi-user.target', ['/srv/db'], ['/srv/db']), [])
 })
 
+test('an enabled service that has failed before a mount is started again, unless it is a script', () => {
+  const failedAt = (us: string, Type = 'simple') => ({
+    ActiveState: 'failed',
+    InactiveEnterTimestampMonotonic: us,
+    Type,
+  })
+  const all = parseUnits(
+    [
+      shown('multi-user.target', { ...active, Wants: 'early.service late.service script.service' }),
+      shown('srv-db.mount', { ...active, Where: '/srv/db', ActiveEnterTimestampMonotonic: '50' }),
+      shown('early.service', failedAt('40')),
+      shown('late.service', failedAt('60')),
+      shown('script.service', failedAt('40', 'oneshot')),
+      shown('disabled.service', failedAt('40')),
+    ].join('\n'),
+  )
+  assert.equal(abandonedUnits(all, 'multi-user.target', ['/srv/db']), ['early.service'])
+  assert.equal(abandonedUnits(all, 'multi-user.target', ['/srv/db'], ['/srv/db']), [])
+})
+
 test('nothing is started in rescue mode', () => {
   const started = (fields: Record<string, string>) => {
     const all = [...units, ...parseUnits(shown('rescue.target', fields))]

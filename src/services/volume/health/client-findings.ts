@@ -3,13 +3,14 @@
 // the cluster state.
 
 import type { Finding } from '../../../common/finding.ts'
-import type { ClusterState } from '../../../data/state.ts'
+import { type ClusterState, peerName, pgsOf } from '../../../data/state.ts'
 import {
   type ClientProcess,
   type FlaggedClients,
   fencedClients,
   waitingClients,
 } from '../../../state/documents/flagged-clients.ts'
+import { isRestricted } from '../../../state/grants.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
 import { makeRoomAdvice } from '../../cluster/capacity/health.ts'
 
@@ -71,6 +72,35 @@ function waitingClientFindings(
       code: 'writes_waiting',
       message: `virtual machines are stalled until there is space for their writes to ${names.slice(0, namedMax).join(', ')}${more}`,
       next: `${makeRoomAdvice}; to fail a machine's I/O instead: shoal export delete VOLUME --force`,
+    },
+  ]
+}
+
+/**
+ * Returns a finding about the virtual machines of restricted clients that write to one of the `full`
+ * disks. Such a client can publish nothing, so the members do not know whether a write is waiting yet.
+ */
+export function restrictedGuestFindings(state: ClusterState, full: ReadonlySet<number>): Finding[] {
+  if (full.size === 0) return []
+  const isFull = (policy: number) =>
+    pgsOf(state, policy).some(pg => pg.in_sync.some(disk => full.has(disk)))
+  const policies = new Set(state.policies.map(one => one.id).filter(isFull))
+  const names = state.exports.flatMap(({ peer, volume: id, endpoint }) => {
+    if (endpoint.type !== 'vhost_user' || !isRestricted(state, peer)) return []
+    const volume = volumeWithId(state, id)
+    const mayWrite = volume?.attachments.some(one => one.peer === peer && !one.read_only)
+    return volume && mayWrite && policies.has(volume.policy)
+      ? `${volume.name} on ${peerName(state, peer)}`
+      : []
+  })
+  if (names.length === 0) return []
+  const more = names.length > namedMax ? ` and ${names.length - namedMax} more` : ''
+  return [
+    {
+      health: 'error',
+      code: 'writes_waiting',
+      message: `the virtual machines of restricted clients stall as soon as they need new space in ${names.slice(0, namedMax).join(', ')}${more}`,
+      next: makeRoomAdvice,
     },
   ]
 }

@@ -1,7 +1,8 @@
-// The health of volumes: their labels, their keys, their lost data and the access to them.
+// The health of volumes: their labels, their keys, their lost data, their freezes and the access to them.
 import type { HealthSource } from '../../cluster/health-source.ts'
 import { reservedNameFindings } from '../reserved-names.ts'
 import { accessFindings } from './access-findings.ts'
+import { freezeFindings } from './freeze-findings.ts'
 import { keyFindings } from './key-findings.ts'
 import { labelFindings } from './label-findings.ts'
 import { lostBlockFindings } from './lost-blocks.ts'
@@ -14,5 +15,6 @@ export const volumeHealth: HealthSource = ({ state, nowMs }) => [
   ...lostBlockFindings(state),
   ...lostRangeFindings(state),
   ...accessFindings(state),
+  ...freezeFindings(state, nowMs),
   ...reservedNameFindings(state),
 ]

@@ -1,8 +1,16 @@
 // Freezes the file systems on volumes while their snapshots are taken, be they mounted on this peer or inside
-// one of its virtual machines (docs/internals/backups.md).
+// one of its virtual machines (docs/internals/backups.md). It also thaws those that a freeze has left behind.
 import { ShoalError } from '../../../common/errors.ts'
+import type { Loop, Loops } from '../../../common/loop.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type ClusterState, peerName, type VolumeRecord } from '../../../data/state.ts'
+import { freezes, thawerOf } from '../../../state/documents/freezes.ts'
+import { volumeWithId } from '../../../state/lookups.ts'
+
+/** The time between two searches for freezes that were left behind. */
+const checkMs = 5_000
+/** How long a freeze waits for the thaw that follows a failed one. */
+const thawMs = 5_000
 
 /** What `Freezer` needs to know of a virtual machine. */
 export interface GuestProcess {
@@ -10,13 +18,6 @@ export interface GuestProcess {
   /** The paths of the devices that it has open. */
   devices: string[]
 }
-
-/** Runs `work` while the file systems of some users of volumes are frozen. */
-type WhileFrozen<User> = <T>(
-  users: User[],
-  signal: AbortSignal,
-  work: () => Promise<T>,
-) => Promise<T>
 
 /**
  * The functions through which `Freezer` finds and freezes the file systems and guests on this
@@ -26,9 +27,19 @@ export interface FreezerInit<Guest> {
   /** Returns the ID of the local peer, or null while it belongs to no cluster. */
   selfId: () => number | null
   findGuests: () => Promise<Guest[]>
-  whileGuestsFrozen: WhileFrozen<Guest>
+  /** Freezes guests while some work runs. `onGuard` gets a promise of whether each ends up thawed. */
+  whileGuestsFrozen: <T>(
+    guests: Guest[],
+    signal: AbortSignal,
+    work: () => Promise<T>,
+    limitMs: undefined,
+    onGuard: (isThawed: Promise<boolean>) => void,
+  ) => Promise<T>
   /** Freezes the file systems on the block devices at the given paths while some work runs. */
-  whileFrozen: WhileFrozen<string>
+  whileFrozen: <T>(devices: string[], signal: AbortSignal, work: () => Promise<T>) => Promise<T>
+  /** Returns false if the guest's process has ended before the thaw. */
+  thawGuest: (guest: Guest) => Promise<boolean>
+  thawDevice: (device: string) => Promise<void>
 }
 
 /** The local users of one volume. It has a device only if no guest uses it. */
@@ -46,6 +57,8 @@ export class Freezer<Guest extends GuestProcess = GuestProcess> {
   readonly #init: FreezerInit<Guest>
   /** The end of the last freeze that was requested, by the ID of a process or the path of a device. */
   readonly #queues = new Map<number | string, Promise<unknown>>()
+  /** The IDs of the volumes that this process is freezing or thawing. */
+  readonly #busy = new Set<number>()
   #search: Promise<Guest[]> | undefined
 
   constructor(cluster: ClusterPort, init: FreezerInit<Guest>) {
@@ -84,11 +97,85 @@ export class Freezer<Guest extends GuestProcess = GuestProcess> {
     const guests = [...new Set(users.flatMap(one => one.guests))]
     const devices = users.flatMap(one => one.device ?? [])
     // The guests come first, because they may keep images on a file system of this peer.
+    const inner = () => this.#init.whileFrozen(devices, signal, work)
     return this.#inTurn([...guests.map(one => one.pid), ...devices], () =>
-      this.#init.whileGuestsFrozen(guests, signal, () =>
-        this.#init.whileFrozen(devices, signal, work),
+      this.#recorded(attached, onGuard =>
+        this.#init.whileGuestsFrozen(guests, signal, inner, undefined, onGuard),
       ),
     )
+  }
+
+  /** Runs a freeze, and keeps its record in the cluster state until the thaw is certain. */
+  async #recorded<T>(
+    volumes: readonly VolumeRecord[],
+    freeze: (onGuard: (isThawed: Promise<boolean>) => void) => Promise<T>,
+  ): Promise<T> {
+    const ids = volumes.map(one => one.id)
+    await this.#awaitThaw(volumes)
+    for (const id of ids) this.#busy.add(id)
+    const thaws: Promise<boolean>[] = []
+    try {
+      const record = { peer: this.#init.selfId()!, since_ms: await this.#cluster.nowMs() }
+      await this.#cluster.change(state => ids.map(id => freezes.write(state, `${id}`, record, id)))
+      const result = await freeze(isThawed => thaws.push(isThawed))
+      await this.#end(ids, [])
+      return result
+    } catch (thrown) {
+      const mayBeFrozen = thrown instanceof ShoalError && thrown.data?.may_be_frozen === true
+      void this.#end(ids, [...thaws, Promise.resolve(!mayBeFrozen)])
+      throw thrown
+    }
+  }
+
+  /** A thaw that is still being tried would end the next freeze early. */
+  async #awaitThaw(volumes: readonly VolumeRecord[]): Promise<void> {
+    let frozen: VolumeRecord | undefined
+    await this.#cluster.until(thawMs, async () => {
+      const state = await this.#cluster.state()
+      frozen = volumes.find(({ id }) => this.#busy.has(id) || freezes.get(state, `${id}`))
+      return frozen ? undefined : true
+    })
+    if (!frozen) return
+    throw new ShoalError('conflict', `cannot freeze ${frozen.name}`, {
+      why: 'the thaw after an earlier snapshot is not confirmed yet',
+      next: 'check that the QEMU guest agent runs in its guest, or omit --freeze',
+    })
+  }
+
+  /** Deletes the records if all `thaws` succeed. Otherwise, or if that fails, `thawLeftovers` follows. */
+  async #end(ids: readonly number[], thaws: readonly Promise<boolean>[]): Promise<void> {
+    if ((await Promise.all(thaws)).every(Boolean))
+      await this.#cluster
+        .change(state => ids.map(id => freezes.write(state, `${id}`, undefined)))
+        .catch(() => undefined)
+    for (const id of ids) this.#busy.delete(id)
+  }
+
+  /** Starts the loop that calls `thawLeftovers` while this peer `isMember`. */
+  start(loops: Loops, isMember: () => boolean): Loop {
+    return loops.repeat('thaw what a snapshot has left frozen', checkMs, async () => {
+      if (isMember()) await this.thawLeftovers()
+    })
+  }
+
+  /** Begins to thaw the volumes whose freeze has lost its process, or whose guest has migrated here. */
+  async thawLeftovers(): Promise<void> {
+    const state = await this.#cluster.state(checkMs)
+    const volumes = [...freezes.all(state)].flatMap(([id, freeze]) => {
+      const volume = volumeWithId(state, Number(id))
+      const isOwn = volume && thawerOf(state, volume, freeze) === this.#init.selfId()
+      return isOwn && !this.#busy.has(volume.id) ? [volume] : []
+    })
+    for (const { id } of volumes) this.#busy.add(id)
+    const users = await this.#usersOf(volumes).catch(thrown => {
+      for (const { id } of volumes) this.#busy.delete(id)
+      throw thrown
+    })
+    for (const [at, { guests, device }] of users.entries()) {
+      const thaws = guests.map(guest => this.#init.thawGuest(guest))
+      if (device !== null) thaws.push(this.#init.thawDevice(device).then(() => true))
+      void this.#end([volumes[at]!.id], thaws)
+    }
   }
 
   async #usersOf(volumes: readonly VolumeRecord[]): Promise<Users<Guest>[]> {

@@ -224,7 +224,10 @@ export class Snapshots {
     const snapshots = targets.map(({ volume, name }) => ({
       volume: volume.id,
       name,
-      labels: isLabelled ? { ...labels, [consistencyLabel]: 'unconfirmed' } : labels,
+      labels:
+        isLabelled && volume.attachments.length > 0
+          ? { ...labels, [consistencyLabel]: 'unconfirmed' }
+          : labels,
       identity: newIdentity(this.#init.random),
     }))
     const timeoutMs = isFrozen ? frozenTimeoutMs : cutTimeoutMs
@@ -241,7 +244,9 @@ export class Snapshots {
         () => cutGroup(this.#cluster, command, { clock: this.#init.clock, timeoutMs, signal }),
       )
     const taken = isFrozen ? this.#init.freezer.run(state, volumes, signal, cut) : cut()
-    if (isLabelled) await new Consistency(this.#cluster).record(snapshots, taken)
+    // Nothing has flushed a detached volume, whose last user may have crashed.
+    const frozen = snapshots.filter(one => consistencyLabel in one.labels)
+    if (isLabelled) await new Consistency(this.#cluster).record(frozen, taken)
     const group = await taken
     const after = await this.#cluster.state()
     const owners = volumes.flatMap(({ id }) => volumeWithId(after, id) ?? [])
