@@ -34,6 +34,8 @@ export interface ImageOptions {
   followsReferences?: boolean
   /** Accepts a source that is in use, or that is shorter than expected but may be meant to be. */
   isForced?: boolean
+  /** Whether no other program can reach the files, so that they need no guard. */
+  isPrivate?: boolean
   /** The paths of the files that the image may name even without `followsReferences`. */
   extents?: readonly string[]
   /** Takes a file for a raw image unless it is known to have another format. */
@@ -71,7 +73,8 @@ export async function inspectImage(source: string, options: ImageOptions = {}): 
     const title = redact(top.path)
     if (top.size === 0) throw new ShoalError('bad_request', `${title} is empty`)
     if (!options.isForced && options.format === undefined) refusePartialSector(top)
-    if (!options.isForced) await guard.add([...new Set(local.flatMap(pathsOf))])
+    if (!options.isForced && !options.isPrivate)
+      await guard.add([...new Set(local.flatMap(pathsOf))])
     for (const layer of local) await refuseDamaged(layer)
     const isShared = options.isForced && top.options
     const name = isShared ? nodeName({ ...top.options, 'force-share': true }) : nameOf(top)

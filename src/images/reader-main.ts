@@ -4,6 +4,7 @@
 
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { poll } from '../common/clock.ts'
 import { ShoalError, toProblem, toShoalError } from '../common/errors.ts'
@@ -11,12 +12,20 @@ import { native } from '../native.ts'
 import { type Image, inspectImage } from './image.ts'
 import { start } from './programs.ts'
 import type { ReaderOrder, ReaderReport } from './reader.ts'
-import { parseChecksum, Staging } from './staging.ts'
+import { isUrl, parseChecksum, Staging } from './staging.ts'
 
 const serverStartMs = 60_000
+/** The reader's directory, by a path that works even if its user may not search the parents. */
+const ownDir = '/proc/self/cwd'
 
 function send(report: ReaderReport): void {
   process.stdout.write(`${JSON.stringify(report)}\n`)
+}
+
+function sendError(thrown: unknown, dir: string): void {
+  const withRealPath = (_: string, value: unknown) =>
+    typeof value === 'string' ? value.replaceAll(ownDir, () => dir) : value
+  send({ error: JSON.parse(JSON.stringify(toProblem(toShoalError(thrown)), withRealPath)) })
 }
 
 function dropPrivileges(user: number): void {
@@ -39,18 +48,20 @@ async function serve({ format, name }: Image, socket: string): Promise<void> {
 }
 
 async function read(order: ReaderOrder): Promise<void> {
-  if (order.user !== null) dropPrivileges(order.user)
   process.chdir(order.dir)
-  Object.assign(process.env, order.environment, { TMPDIR: order.dir })
-  const staging = new Staging('', order.source, {
+  if (order.user !== null) dropPrivileges(order.user)
+  Object.assign(process.env, order.environment, { TMPDIR: ownDir })
+  const source = isUrl(order.source) ? order.source : join(ownDir, order.source)
+  const staging = new Staging('', source, {
     bytesMax: order.bytesMax,
     progress: label => ({ update: (done, total) => send({ label, done, total: total ?? 0 }) }),
   })
   const checksum = order.checksum === undefined ? undefined : parseChecksum(order.checksum)
   const path = await staging.prepare(checksum, order.format === 'raw')
   const { format, isForced } = order
-  const image = await inspectImage(path, { format, isForced, extents: staging.extents })
-  await serve(image, order.socket)
+  const { extents } = staging
+  const image = await inspectImage(path, { format, isForced, extents, isPrivate: true })
+  await serve(image, join(ownDir, order.socket))
   const omissions = [...staging.omissions, ...image.omissions]
   send({ image: { format: image.format, size: image.size, table: image.table, omissions } })
 }
@@ -58,6 +69,7 @@ async function read(order: ReaderOrder): Promise<void> {
 // The programs that this one has started end with it.
 createInterface({ input: process.stdin })
   .once('line', line => {
-    read(JSON.parse(line)).catch(thrown => send({ error: toProblem(toShoalError(thrown)) }))
+    const order: ReaderOrder = JSON.parse(line)
+    read(order).catch(thrown => sendError(thrown, order.dir))
   })
   .once('close', () => process.exit())

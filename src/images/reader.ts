@@ -13,7 +13,7 @@ import { SourceGuard } from './source-guard.ts'
 
 /** What the reader is to do. It travels on a pipe, because the URL may be a secret. */
 export interface ReaderOrder {
-  /** A URL, or a file in `dir`. */
+  /** A URL, or the name of a file in `dir`. */
   source: string
   format?: string | undefined
   checksum?: string | undefined
@@ -26,7 +26,7 @@ export interface ReaderOrder {
   user: number | null
   /** The directory for its files, which belongs to that user. */
   dir: string
-  /** The path in `dir` at which it serves the disk. */
+  /** The name of the socket in `dir` at which it serves the disk. */
   socket: string
 }
 
@@ -50,7 +50,7 @@ export class ImageReader {
   readonly #ended: Promise<unknown>
 
   constructor(order: Omit<ReaderOrder, 'socket'>) {
-    this.#order = { ...order, socket: join(order.dir, 'disk.sock') }
+    this.#order = { ...order, socket: 'disk.sock' }
     // In the daemon's bundle, `import.meta.url` is not this module, and the program is a file beside it.
     const program = new URL(`reader-main${extname(import.meta.url)}`, import.meta.url)
     const command = ['--no-new-privs', process.execPath, fileURLToPath(program)]
@@ -84,7 +84,7 @@ export class ImageReader {
         continue
       }
       // A link in its place could lead to the socket of another volume.
-      await rename(this.#order.socket, socket)
+      await rename(join(this.#order.dir, this.#order.socket), socket)
       if (!(await lstat(socket)).isSocket()) break
       const name = `nbd+unix:///?socket=${encodeURIComponent(socket)}`
       const disk = { title, name, format: 'raw', rawPath: null, guard: new SourceGuard() }

@@ -259,7 +259,9 @@ export class Staging {
     const flags = decompressFlags[container]
     if (!flags) return null
     const unpacked = join(dir, basename(path).replace(/(?<=.)\.\w+$/, ''))
-    await this.#append([container, ...flags, await realpath(path)], unpacked)
+    // The programs refuse a symbolic link.
+    const file = (await lstat(path)).isSymbolicLink() ? await realpath(path) : path
+    await this.#append([container, ...flags, file], unpacked)
     return unpacked
   }
 

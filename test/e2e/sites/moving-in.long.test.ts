@@ -22,6 +22,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { readChangeList } from '../../../src/cli/import/change-list.ts'
 import { exitCode } from '../../../src/common/exit-code.ts'
+import { importLabel } from '../../../src/common/labels.ts'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
@@ -179,7 +180,16 @@ test('a killed import continues where it was, and has its name only at the end',
     'another size',
   )
 
+  assert.match(await site.run('snapshot create large.partial@a', exitCode.conflict), 'incomplete')
+  // Without its mark, the volume can have the snapshot that shows what the second run writes.
+  const label = (mark: string | null) =>
+    site.api.call('volume.label', {
+      params: { name: 'large.partial' },
+      body: { labels: { [importLabel]: mark } },
+    })
+  await label(null)
   await site.run('snapshot create large.partial@killed')
+  await label('large')
   const result = JSON.parse(
     await site.run(`volume import large ${uri} --if-absent --snapshot done --json`),
   )

@@ -1,9 +1,10 @@
 // Imports images by a task on one real peer, as a panel and as a customer would.
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
-import { createReadStream, writeFileSync } from 'node:fs'
+import { createReadStream, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -18,10 +19,13 @@ import { until } from '../../helpers/until.ts'
 
 const test = suite('imports by a task')
 const site = new Site()
+const privateDir = mkdtempSync(join(tmpdir(), 'shoal-'))
 const defaults = { policy: null, block_size: 512 } as const
 let customer: { url: string; token: string; ca: string }
 
 before(test, async () => {
+  // The reader's user may not search this directory, as with libpam-tmpdir.
+  process.env.TMPDIR = privateDir
   await site.up('--peers', '1')
   await site.api.call('project.create', { body: { name: 'shop', prefix: 'shop-' } } as never)
   const body = { name: 'shop', role: 'operator', project: 'shop' }
@@ -29,7 +33,10 @@ before(test, async () => {
   await until('the remote API', async () => (await site.api.call('remote.show')).urls.length > 0)
   customer = { url: site.peer('p1').url, token, ca: (await site.api.call('remote.show')).ca! }
 })
-test.after(() => site.down())
+test.after(async () => {
+  await site.down()
+  rmSync(privateDir, { recursive: true })
+})
 
 test('a download runs without privileges, shows no secret, and can be cancelled', async () => {
   const server = createServer((_, response) => void response.write(Buffer.alloc(4096, 1)))

@@ -147,8 +147,8 @@ async function orderFor(
   { dir, files, user }: Workspace,
 ): Promise<Omit<ReaderOrder, 'socket'>> {
   const secrets = data.has_secrets ? await workspaces.secrets(id) : {}
-  const source = data.is_upload ? join(files, data.source) : (secrets?.url ?? data.source)
-  if (!secrets || (data.is_upload && !existsSync(source))) {
+  const source = data.is_upload ? data.source : (secrets?.url ?? data.source)
+  if (!secrets || (data.is_upload && !existsSync(join(files, source)))) {
     throw new ShoalError('io', `the import of ${data.volume} has lost its source`, {
       why: `only the peer that had begun it had the ${data.is_upload ? 'image' : 'secret of the URL'}`,
       next: 'start the import again',
