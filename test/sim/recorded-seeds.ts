@@ -61,8 +61,8 @@ export const recordedSeeds: Record<Mutant, Recorded> = {
   ManualBackupExpires: row(4, 'backups', 12, 'retention'),
   RehearsalTakesOver: row(1, 'rebuild', 3, 'rehearsal'),
   ImageDeleted: row(2, 'clones', 4, 'image-deleted'),
-  ImageUnequal: row(1, 'clones', 4, 'backup-differs'),
-  ImageLocksEnd: row(1, 'clones', 6, 'backup-unlocked'),
+  ImageUnequal: row(5, 'clones', 4, 'backup-differs'),
+  ImageLocksEnd: row(6, 'clones', 6, 'backup-unlocked'),
 }
 
 /** A change of the product shifts the traces, so the seeds that follow a recorded one count too. */
