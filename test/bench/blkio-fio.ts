@@ -7,7 +7,8 @@ import { join } from 'node:path'
 import { commandIn, extractSource, unpackedSuite } from '../helpers/debian.ts'
 
 const compiler = ['gcc', 'libc6-dev', 'make', 'pkgconf', 'bash', 'dash', 'coreutils', 'sed', 'grep']
-const build = `cd /fio && ./configure --cc=gcc --disable-native --enable-libnbd && make -j"$(nproc)" fio`
+const build = `cd /fio && export TMPDIR=/tmp &&
+  ./configure --cc=gcc --disable-native --enable-libnbd && make -j"$(nproc)" fio`
 
 /** Returns the command that runs it. The first call builds it in a chroot of Debian sid, and needs root. */
 export function blkioFio(): [string, ...string[]] {

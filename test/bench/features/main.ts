@@ -8,6 +8,7 @@ import { envName } from '../../../src/common/config.ts'
 import { parseSize } from '../../../src/common/units.ts'
 import { packageRoot } from '../../../src/common/version.ts'
 import { buildRevision, resolveCommit } from '../against/revision.ts'
+import { blkioFio } from '../blkio-fio.ts'
 import { withSection } from '../io/page.ts'
 import { Bench, type Cost, MiB, type Scenario } from './bench.ts'
 import { interfaces, obstacleTo } from './interfaces.ts'
@@ -128,6 +129,8 @@ if (options.medium === 'tmpfs') process.env.TMPDIR = '/dev/shm'
 process.env[envName('data.poll_us')] = '0'
 process.env[envName('data.memory')] = '512MiB'
 process.env[envName('reconcile.resync_backoff_max')] = '0s'
+// The first call builds fio, and blocks for so long that a cluster would close its connections.
+if (options.scenarios.some(({ rows }) => rows[0]!.includes('vhost-user'))) blkioFio()
 const samples = await measureBuilds(options)
 const text = `${describe(options)}\n\n${renderTable(samples)}\n`
 console.log(options.json ? JSON.stringify(samples, null, 2) : text)

@@ -5,7 +5,8 @@ import { ApiClient } from '../../../src/api/client.ts'
 import type { PeerInfo } from '../../helpers/cluster/demo-cluster.ts'
 
 const ticksPerSecond = 100
-const written = /^shoal_store_(?:committed|fold|checkpoint|direct|pack_written)_bytes_total\{[^}]*\} (\d+)/gm
+const written =
+  /^shoal_store_(?:committed|fold|checkpoint|direct|pack_written)_bytes_total\{[^}]*\} (\d+)/gm
 
 export interface Costs {
   cpu_s: number
