@@ -4,6 +4,7 @@
 //! Mutants exist only with the `mutants` feature and are enabled per thread. This list also covers
 //! those in the `meta`, `wire` and `sim` crates.
 
+mod lists;
 mod switches;
 
 pub use switches::is_enabled;
@@ -359,6 +360,12 @@ pub enum Mutant {
     AuditWithoutVote,
     /// A parity check does not name the member whose shard explains a mismatch.
     OddShardNotNamed,
+    /// A member forgets a difference between replicas if the check that follows it fails.
+    SuspicionDropped,
+    /// A new leader receives no report about a disk until a head repeats it.
+    ReportsNotResent,
+    /// A peer without a vote waits for a lost poll to time out, although a grant shows that it is behind.
+    LostPollAwaited,
     /// A replica continues to serve after a scrub has found that it lost writes.
     OutdatedReplicaServes,
     /// The resync of a replica that has lost writes copies only what changed since its eviction.
@@ -696,105 +703,4 @@ pub enum Mutant {
     /// A gateway without a lease closes its iSCSI sessions, although its probe reads of the volume
     /// complete (rule G17).
     ServedProbeIgnored,
-}
-
-impl Mutant {
-    /// The mutants of gateways, which the simulator of crate `scsi` must detect.
-    pub const OF_GATEWAYS: [Self; 15] = [
-        Self::WriteWithoutPing,
-        Self::FreshFromPingArrival,
-        Self::StampIgnored,
-        Self::StaleOpensBarrier,
-        Self::AbortedWriteResent,
-        Self::GuardAtArrival,
-        Self::ConflictNotValidated,
-        Self::ChangeWithoutLock,
-        Self::ChangeReplayed,
-        Self::AbortOnlyLocal,
-        Self::CompareReplayed,
-        Self::DecidedNotFirst,
-        Self::SizeNotChecked,
-        Self::CutOffGatewayServes,
-        Self::ServedProbeIgnored,
-    ];
-
-    /// All other mutants, for tests that iterate over them.
-    #[rustfmt::skip]
-    pub const ALL: [Self; 279] = [
-        Self::AbsentRolledAsZero, Self::ChildWithoutWatermark, Self::OldMappingAccepted, Self::SplitWithoutDrain,
-        Self::RecoveryZeroesVolume, Self::SplitNotAdopted, Self::ClearOverBase, Self::ExtentsOfTopOnly,
-        Self::DiscardHidesLaterWrite, Self::FailedDiscardEmptiesExtent, Self::FlattenSkipsDiscardedExtent,
-        Self::CombinedWriteIgnoresError, Self::CombinedShardNotSent,
-        Self::CacheNotInvalidated, Self::CacheInvalidatedBeforeLock, Self::CacheHitWithoutLease,
-        Self::CacheOutlivesHead, Self::CacheOutlivesMerge, Self::CacheOutlivesFlatten, Self::CacheSlotReusedEarly,
-        Self::CacheChecksumIgnored, Self::BadFallsThrough, Self::SealBeforeDrain, Self::SealAcrossHeads,
-        Self::CutBeforeTakeover, Self::GroupResumesEarly, Self::UncleanCountsClean, Self::DeletedSnapshotServed,
-        Self::PassBeforeCopy, Self::SweepWithoutLock, Self::MergeWithoutRedirect, Self::RowsGoWithLayer,
-        Self::LayerNotWrittenAhead, Self::MergeNotWrittenAhead, Self::PurgeNotWrittenAhead, Self::JoinNotWrittenAhead,
-        Self::StateNotWrittenAhead, Self::NewerStateIgnored, Self::NewerDiskServes, Self::RemovedReaderContinues,
-        Self::UnlockBeforeConfirm, Self::ReadsUnchecked, Self::ServeBeforeResend, Self::OldHeadTrusted,
-        Self::DuplicateApplied, Self::SuspendedWritesResent, Self::FenceBeforeDrain, Self::SealBeforeConfirm,
-        Self::H1AckWithoutJoiner, Self::AckWithoutAll, Self::DuplicateCounted, Self::H2RepliesOutliveEpoch,
-        Self::H3JoinerLeftOut, Self::H4StampsOnly, Self::ResyncSkipsAnEpoch, Self::H5StampNotStored,
-        Self::H6AcksAcrossEpochs, Self::H7JoinerMovesWatermark, Self::H8WatermarkInRollForward,
-        Self::H9ResyncOutlivesRestart, Self::H10SourceLeaves, Self::H11ResyncWithoutHeadEpochs,
-        Self::H12CopyOverwritesLiveWrite, Self::H13ConfirmWithoutJoiner, Self::H14RollKeepsVersion,
-        Self::H15OutAtOfJoiner, Self::H18WipeUnnoticed, Self::LeaseIgnored, Self::ReadPassesWrite,
-        Self::AckBeforeDurable, Self::StalePgAccepted, Self::StaleHeadAccepted, Self::NoSpaceNotUndone,
-        Self::RefusedWriteAccepted, Self::NoRollForward, Self::RollbackUnnoticed, Self::LeaseFromReply,
-        Self::LeaseExpiryNotAwaited, Self::RemovalWithoutEpoch, Self::SourceNotInSync, Self::JoinerServesReads,
-        Self::DiscardsMissed, Self::SameHeadEpoch, Self::ChecksumIgnored, Self::WriteErrorIgnored,
-        Self::WatermarkTooHigh, Self::JoinEpochUnchecked, Self::CorruptionUnderStaleView, Self::TombstonesSkipped,
-        Self::FencedDeviceReattached, Self::FencedHeadNotReleased, Self::JoinRestartedOnce, Self::OldImageAccepted,
-        Self::ReformatWithoutSources, Self::ReformatBeforeEviction, Self::DamagedLastReplicaMarked,
-        Self::NewLogBelowOld, Self::LateStoreEvicted, Self::ReopenedWithoutRecovery, Self::PurgeReportedOnce,
-        Self::IdlePeerEvicted, Self::AdoptedDiskKept, Self::FormerOwnerTrusted, Self::LeaseUnconfirmed,
-        Self::OlderLeasesForgotten, Self::ReadLeaseNotAwaited, Self::StoppedClockTrusted, Self::ReadsUnderSession,
-        Self::LongLeasesForgotten, Self::LostLogVotes, Self::VoteRestoredWithoutLog, Self::GenerationUnchecked,
-        Self::GrantBeforeState, Self::HealthyVoterRemovedFirst, Self::DeletedLayerKept, Self::OrphanedHeadsKept,
-        Self::ClonesNotReconciled, Self::LostBlockOverwritesData, Self::EpochsNotSkipped, Self::IdsNotSkipped,
-        Self::StaleReplicaTrusted, Self::EvictionWithoutProbe, Self::ReformattedStoreAdmitted, Self::CrcWithoutAddress,
-        Self::ReplicaNotVerified, Self::CurrentReplicaIgnored, Self::VersionsNotCompared, Self::PartialReplicaTrusted,
-        Self::RestoredJoinResumed, Self::UnverifiedReplicaLeftAlone, Self::PositionNotAnnounced,
-        Self::ResumedPeerContinues, Self::EvictionsOverlap, Self::LoneVoterNotConfirmed, Self::RolledBackLeaderFollowed,
-        Self::RestartedVoterContinues, Self::UnknownStateTrusted, Self::LateReplicaNotRanked, Self::LanesCutSeparately,
-        Self::OneLaneReportsCut, Self::ReleasedBeforeLanes, Self::LaneLeavesWithRequests, Self::SequenceNotRaised,
-        Self::SweepJoinedAtFastestLane, Self::CloneAccepted, Self::LeaderClockTrusted, Self::ClockStepFollowed,
-        Self::SilenceNotAwaited, Self::AuditOverwritesWrite, Self::AuditOfUnsettledChunk, Self::CommittedAtOnce,
-        Self::CommitAfterNextWrite, Self::RowWrittenBeforeCommit, Self::RowSpansLayers, Self::VoidNotSent,
-        Self::VoidWithoutTrace, Self::VoidCountsAsLive, Self::PendingNotRead, Self::PendingForgotten,
-        Self::PendingAlwaysVoided, Self::TakeoverIgnoresWatermarks, Self::AbsentDecodedAsZero, Self::ExtentsOfOneShard,
-        Self::OneSourceListed, Self::PendingNotListed, Self::PendingHiddenFromJoiner, Self::PendingNotCopied,
-        Self::SourceWatermarkIgnored, Self::CopiedUnderOtherWatermark, Self::SalvageDropsPending,
-        Self::JoinerForgetsWatermark, Self::LeftoversKept, Self::SalvageReadsZeros, Self::SalvageKeepsUnprovenRows,
-        Self::StaleShardOutlivesSalvage, Self::AuditWithoutVote, Self::OddShardNotNamed, Self::OutdatedReplicaServes,
-        Self::OutdatedReplicaCatchesUp, Self::UnacknowledgedWriteKept, Self::FallbackIgnoresStamp,
-        Self::GivenUpWriteForgotten, Self::LeftoversForgotten, Self::RebuildOutlivesEpoch, Self::EvictedBelowK,
-        Self::ParityNotChecked, Self::WritesDuringDrain, Self::DrainBeforeTakeover, Self::LostRangeReadsZeros,
-        Self::WatermarkOutlivesLoss, Self::PausedSweepContinues, Self::SweepWritesAsClient, Self::LostBlockSkipped,
-        Self::PartlyLostRowZeroed, Self::LostBeyondEnd, Self::ReadMissesNewBottom, Self::LeaderlessPeersPollEachOther,
-        Self::RefusedSameDataRepeated, Self::RepairFromChangingRow, Self::BlockGivenUpAtOnce,
-        Self::BlockGivenUpWhileDegraded, Self::ZeroBlockDecrypted, Self::PatchOnCiphertext, Self::AncestorKeyIgnored,
-        Self::OldKeyDroppedEarly, Self::SnapshotWithoutReservation, Self::PositionNotCompared,
-        Self::DirectReadSkipsPending, Self::ReservationAfterView, Self::SchedulerReorders, Self::ThrottleUnderLock,
-        Self::RestoreAfterPurge, Self::SilenceIgnored, Self::DownWithoutComparison, Self::DownByOldAnswer,
-        Self::NoHoldDown, Self::HoldDownConstant, Self::NoRelay, Self::RelayForSlowPeer, Self::RelayKept,
-        Self::NoSpreading, Self::FallbackPreferred, Self::MoveWithoutResend, Self::ReportsAcrossSplitCount,
-        Self::WorseSideKept, Self::SideChosenWithoutContact, Self::IdleLinksNotProbed, Self::AbsentMemberNotReported,
-        Self::ExclusionEndsByTimer, Self::ExcludedLeaderStays, Self::ExcludedPeerSucceeds, Self::ExcludedPeerResynced,
-        Self::BadPortIgnored, Self::BadPortNeedsMajority, Self::SideChosenWhileLinksReturn, Self::DistantReplicaRead,
-        Self::DistantSourceChosen, Self::SplitDecidedByLeadersZone, Self::ZoneDivided, Self::ZoneLinkTakenForPort,
-        Self::PreferredZoneIgnored, Self::SilentZoneAwaited, Self::AskingLeaderIgnored, Self::LostClaimForgotten,
-        Self::ZoneExcludedWithoutMajority, Self::SilentConfirmerNotReported, Self::DeletedShardsReturned,
-        Self::DeadVoterRemovedLast, Self::RecordNotRepaired, Self::LostZoneKeepsVotes, Self::TwoSitesKeepMajority,
-        Self::VotesWithoutData, Self::FlappingVoterReturns, Self::OldCredentialsProposed,
-        Self::ContinuationWithoutBranch, Self::VotersRaceUnranked, Self::BetterSideExcluded,
-        Self::ExcludedReplicasCount, Self::RelapseAwaitsReport, Self::NeededReplicaEvictedEarly,
-        Self::RevisionReadmitsSevered, Self::IsolatedLeaderEvicts, Self::ChoiceNeverRevised,
-        Self::ExcludedPeerJoinsFirst, Self::LevelRaisedEarly, Self::LevelOfAbsentPeerTrusted, Self::CommandAboveLevel,
-        Self::SnapshotAboveLevel, Self::RenamePanics, Self::ProxyNeverMoves, Self::WithdrawalWithoutFence,
-        Self::ReadOnlyGrantWrites, Self::IsolatedVoterClaimsFirst, Self::WitnessLinkTakenForPort,
-        Self::GonePeerProvedPerDisk, Self::SettleAwaitsView, Self::BetterSideEvictedEarly, Self::SideEvictedInPart,
-        Self::RepairWaitsForFormerJoiner,
-    ];
 }

@@ -181,7 +181,8 @@ pub enum MemberEvent {
         /// The PG that the member must refuse.
         pg: PgId,
     },
-    /// A timer tick on which the member repeats its unanswered comparisons of replicas. The caller
+    /// A timer tick on which the member repeats its unanswered comparisons of replicas and of suspected
+    /// chunks. The caller
     /// sends it every [`COMPARISON_RETRY_US`](super::COMPARISON_RETRY_US) while
     /// [`Member::is_comparing`](super::Member::is_comparing) holds.
     RetryComparisons,

@@ -31,7 +31,7 @@ pub struct BlockAt {
 }
 
 /// The address of one chunk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ChunkAt {
     pub pg: PgId,
     pub layer: LayerId,

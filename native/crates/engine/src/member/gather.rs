@@ -19,8 +19,8 @@ pub enum Goal {
     Rebuild(RowCopy),
     Repair,
     Scrub,
-    /// Verifies this member's shards, because another member's scrub suspects them (rule 51).
-    CheckOwnShards,
+    /// Verifies every row of a chunk in which a scrub has found a difference (rule 61).
+    Suspicion,
 }
 
 /// One read of a run of rows from several members. The public fields are fixed at its start.
@@ -83,7 +83,7 @@ impl Gather {
         let Run { pg, layer, block: row, blocks: rows } = self.run;
         let join_at = match self.goal {
             Goal::Rebuild(copy) => copy.id.join_at,
-            Goal::Repair | Goal::Scrub | Goal::CheckOwnShards => PgEpoch::ZERO,
+            Goal::Repair | Goal::Scrub | Goal::Suspicion => PgEpoch::ZERO,
         };
         Request::ReadShards { pg, join_at, layer, row, rows }
     }

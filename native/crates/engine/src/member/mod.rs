@@ -153,7 +153,10 @@ impl Member {
                 self.audits.start(ChunkAt { pg, layer, block }, replicas, volumes, outbox);
             }
             MemberEvent::Admit { pg, epoch } => self.on_admit(pg, epoch),
-            MemberEvent::RetryComparisons => self.comparisons.retry(replicas, outbox),
+            MemberEvent::RetryComparisons => {
+                self.comparisons.retry(replicas, outbox);
+                self.audits.retry(replicas, volumes, outbox);
+            }
             MemberEvent::MarkUnfit { pg } => replicas.entry(pg).mark_unfit(),
             MemberEvent::StoreFenced => replicas.fence(),
         }
@@ -199,10 +202,15 @@ impl Member {
         self.resyncs.copying_bytes()
     }
 
-    /// Returns whether any replica is being compared. The caller must then send
+    /// Returns whether any replica is being compared, or any chunk is suspected. The caller must then send
     /// [`MemberEvent::RetryComparisons`] periodically.
     pub fn is_comparing(&self) -> bool {
-        !self.comparisons.is_empty()
+        !self.comparisons.is_empty() || self.has_suspicions()
+    }
+
+    /// Returns whether a scrub has found a difference that no check has settled yet (rule 61).
+    pub fn has_suspicions(&self) -> bool {
+        !self.audits.suspicions.is_empty()
     }
 
     /// Returns whether an in-sync replica may still be unverified (rule 57). That is unknown until the
@@ -577,7 +585,7 @@ impl Member {
                 }
             }
             Goal::Repair => self.repairs.on_gathered(&gather, replica, outbox),
-            Goal::Scrub | Goal::CheckOwnShards => {
+            Goal::Scrub | Goal::Suspicion => {
                 ParityCheck::read_own(gather, replica, volumes, outbox)
             }
         }
@@ -607,6 +615,7 @@ impl Member {
             }
             if phase == Phase::Draining {
                 self.replicas.split(mapping, &mut self.outbox);
+                self.audits.suspicions.on_split(mapping, &self.volumes);
             }
             self.splits.advance();
             while let Some(event) = self.splits.release() {
@@ -651,6 +660,7 @@ impl Member {
             replica.record_resync_end(outbox);
         }
         self.audits.cancel(|at, _| at.pg == pg, outbox);
+        self.audits.suspicions.on_view(pg);
         self.repairs.fallbacks().on_view(replica);
         // An evicted member may never reply.
         let targets: Vec<DiskId> = replica.current_view().targets().collect();

@@ -157,11 +157,45 @@ fn a_write_that_only_the_other_replica_has_yet_is_not_copied() {
     assert_eq!(outcome(&mut harness), None);
 }
 
+/// Ticks the member's timer until it audits again, and answers that audit with the digest of `other`.
+fn recheck(harness: &mut Harness, own: &Chunk, other: &Chunk) {
+    assert!(harness.member.is_comparing(), "the member asks for its timer");
+    (0..16).for_each(|_| harness.event(MemberEvent::RetryComparisons));
+    harness.store(Ok(StoreReply::Versioned(own.clone())));
+    harness.answer(Reply::Digest(audit(other).1));
+}
+
+#[test]
+fn an_older_replica_is_audited_until_it_has_repaired_itself() {
+    let (own, older) = (chunk(1, 5), chunk(2, 4));
+    let (mut harness, _) = audit(&own);
+    harness.answer(Reply::Digest(audit(&older).1));
+    recheck(&mut harness, &own, &older);
+    recheck(&mut harness, &own, &own);
+    assert!(!harness.member.is_comparing());
+}
+
+#[test]
+fn a_repair_that_a_broken_connection_interrupts_is_repeated() {
+    let (own, newer) = (chunk(1, 5), chunk(2, 6));
+    let mut harness = differing(own.clone());
+    harness.take_request();
+    harness.event(MemberEvent::Disconnected { disk: S });
+    harness.event(MemberEvent::Connected { disk: S });
+    recheck(&mut harness, &own, &newer);
+    harness.store(Ok(StoreReply::Versioned(own)));
+    send_blocks(&mut harness, newer);
+    assert!(matches!(harness.store(Ok(StoreReply::Done)), StoreOp::Copy { .. }));
+    assert!(!harness.member.has_suspicions());
+}
+
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutants_are_detected() {
     use shoal_engine::mutants::{Mutant, enable};
-    let cases: [(Mutant, fn()); 2] = [
+    let cases: [(Mutant, fn()); 4] = [
+        (Mutant::SuspicionDropped, an_older_replica_is_audited_until_it_has_repaired_itself),
+        (Mutant::SuspicionDropped, a_repair_that_a_broken_connection_interrupts_is_repeated),
         (Mutant::AuditOverwritesWrite, a_write_during_the_audit_is_not_overwritten),
         (Mutant::AuditOfUnsettledChunk, a_write_that_only_the_other_replica_has_yet_is_not_copied),
     ];

@@ -14,6 +14,8 @@ use shoal_types::{
 };
 
 use super::ParityCheck;
+use super::parity::Finding;
+use super::suspicions::{Suspicion, Suspicions};
 use super::vote::{Tally, Vote};
 use crate::common::{Key, Slab};
 use crate::member::blocks::{ChunkAt, Run, VersionedBlocks, is_valid_state};
@@ -37,6 +39,7 @@ const PARITY_CHECK_WEIGHT: usize = 8;
 pub struct Audits {
     running: Slab<Audit>,
     parity_checks: usize,
+    pub suspicions: Suspicions,
 }
 
 /// The comparison of one chunk with one other member.
@@ -123,6 +126,22 @@ impl Audits {
         }
     }
 
+    /// Checks those suspected chunks again that are due (rule 61).
+    pub fn retry(&mut self, replicas: &Replicas, volumes: &Volumes, outbox: &mut Outbox) {
+        self.suspicions.tick(replicas, volumes);
+        while self.has_capacity()
+            && let Some(Suspicion { at, other }) = self.suspicions.take_due()
+        {
+            let replica = replicas.get(at.pg);
+            if let Some(other) = other {
+                self.begin(at, other, Step::OwnDigest, replicas, volumes, outbox);
+            } else if replica.is_in_sync() && replicas.fit(at.pg).is_ok() {
+                self.parity_checks += 1;
+                ParityCheck::start(at, Goal::Suspicion, replica, volumes, outbox);
+            }
+        }
+    }
+
     fn begin(
         &mut self,
         at: ChunkAt,
@@ -150,7 +169,8 @@ impl Audits {
         }
     }
 
-    /// Ends the audits that match `is_outdated`. The next scrub compares their chunks again.
+    /// Ends the audits that match `is_outdated`. Their chunks are compared again if they are
+    /// suspected, and otherwise by the next scrub.
     pub fn cancel(&mut self, is_outdated: impl Fn(ChunkAt, DiskId) -> bool, outbox: &mut Outbox) {
         let outdated = self.running.iter().filter(|(_, audit)| {
             let asked = audit.call.map_or(audit.other, |(_, disk)| disk);
@@ -217,13 +237,21 @@ impl Audits {
         audit.call = None;
         let ChunkAt { pg, layer, block } = audit.at;
         match (std::mem::replace(&mut audit.step, Step::OwnBlocks), reply) {
-            // If the other replica is the older one, it has started an audit of its own.
+            (Step::OtherDigest { own }, Reply::Digest(other)) if own.content == other.content => {
+                self.suspicions.settle(audit.suspicion());
+                self.running.remove(key);
+            }
             (Step::OtherDigest { own }, Reply::Digest(other))
-                if own.content != other.content
-                    && (own.newest..=audit.watermark).contains(&other.newest) =>
+                if own.newest.max(other.newest) <= audit.watermark =>
             {
-                let op = StoreOp::ReadVersioned { pg, layer, block, blocks: AUDIT_BLOCKS };
-                outbox.submit(Job::Audit(key), op);
+                self.suspicions.add(audit.suspicion());
+                if own.newest <= other.newest {
+                    let op = StoreOp::ReadVersioned { pg, layer, block, blocks: AUDIT_BLOCKS };
+                    outbox.submit(Job::Audit(key), op);
+                } else {
+                    // The other replica is the older one, and has started an audit of its own.
+                    self.running.remove(key);
+                }
             }
             (Step::OtherBlocks { own }, Reply::CopyBlocks { blocks }) => {
                 match audit.compare(&own, blocks) {
@@ -268,7 +296,9 @@ impl Audits {
     }
 
     fn report(&mut self, key: Key, blocks: u32, outcome: AuditOutcome, outbox: &mut Outbox) {
-        let Audit { at, other, .. } = self.running.remove(key).expect("the audit is running");
+        let audit = self.running.remove(key).expect("the audit is running");
+        self.suspicions.settle(audit.suspicion());
+        let Audit { at, other, .. } = audit;
         let ChunkAt { pg, layer, block } = at;
         outbox.emit(MemberOutput::ChunkDiffered { pg, layer, block, other, blocks, outcome });
     }
@@ -295,8 +325,9 @@ impl Audits {
         let replica = replicas.get(at.pg);
         if replica.shards().is_some() {
             if replica.is_in_sync() && at.block < AREA_BLOCKS {
+                self.suspicions.add(Suspicion { at, other: None });
                 self.parity_checks += 1;
-                ParityCheck::start(at, Goal::CheckOwnShards, replica, volumes, outbox);
+                ParityCheck::start(at, Goal::Suspicion, replica, volumes, outbox);
             }
             return;
         }
@@ -305,6 +336,7 @@ impl Audits {
         let may_be_outvoted = own.newest == theirs.newest && has_voters(replica);
         let may_be_outdated = own.newest < theirs.newest || may_be_outvoted;
         if own.content != theirs.content && may_be_outdated && is_settled {
+            self.suspicions.add(Suspicion { at, other: Some(from) });
             self.begin(at, from, Step::OwnBlocks, replicas, volumes, outbox);
         }
     }
@@ -320,10 +352,20 @@ impl Audits {
         outbox: &mut Outbox,
     ) -> Option<PgId> {
         self.parity_checks = self.parity_checks.checked_sub(1).expect("each check was counted");
-        let Run { pg, layer, .. } = check.run();
+        let Run { pg, layer, block, .. } = check.run();
         // The shards of a layer that was deleted meanwhile read as absent.
         volumes.owner(layer)?;
-        check.finish(result, replicas.get(pg), outbox).then_some(pg)
+        let suspicion = Suspicion { at: ChunkAt { pg, layer, block }, other: None };
+        match check.finish(result, replicas.get(pg), outbox) {
+            Finding::Inconclusive => {}
+            Finding::Suspected => self.suspicions.add(suspicion),
+            Finding::NoneOutdated => self.suspicions.settle(suspicion),
+            Finding::OwnOutdated => {
+                self.suspicions.settle(suspicion);
+                return Some(pg);
+            }
+        }
+        None
     }
 }
 
@@ -347,6 +389,10 @@ enum Verdict {
 }
 
 impl Audit {
+    fn suspicion(&self) -> Suspicion {
+        Suspicion { at: self.at, other: Some(self.other) }
+    }
+
     fn ask(&mut self, key: Key, disk: DiskId, request: Request, outbox: &mut Outbox) {
         self.call = Some((outbox.call(disk, request, CallPurpose::Audit(key)), disk));
     }

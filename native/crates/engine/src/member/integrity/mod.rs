@@ -2,7 +2,8 @@
 //!
 //! - `verify` compares each replica with the others after a start.
 //! - `audit` compares chunks with another replica for a scrub, and `parity` checks shards instead.
-//!   `vote` decides between replicas of equal versions.
+//!   `vote` decides between replicas of equal versions, and `suspicions` keeps a difference until
+//!   a check has settled it.
 //! - `repair` restores corrupt blocks from other members, and `fallback` drops a corrupt write that was
 //!   never acknowledged.
 
@@ -10,6 +11,7 @@ mod audit;
 mod fallback;
 mod parity;
 mod repair;
+mod suspicions;
 mod verify;
 mod vote;
 

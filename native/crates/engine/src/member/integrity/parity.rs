@@ -7,7 +7,7 @@
 
 use shoal_types::erasure::{AREA_BLOCKS, ShardRow};
 use shoal_types::message::{ChunkDigest, CopyBlock};
-use shoal_types::{DiskId, Request, StoreOp, StoreReply, Version, mutant};
+use shoal_types::{BlockState, DiskId, Request, StoreOp, StoreReply, Version, mutant};
 
 use super::AUDIT_BLOCKS;
 use crate::member::blocks::{ChunkAt, Run};
@@ -23,6 +23,18 @@ use crate::member::{AuditOutcome, MemberOutput};
 pub struct ParityCheck {
     gather: Gather,
     overlay: Overlay,
+}
+
+/// The result of a parity check.
+pub(super) enum Finding {
+    /// The check has found no difference, but has not seen every shard of the chunk at rest.
+    Inconclusive,
+    /// Another member's shard is outdated, or a check with more shards may name one.
+    Suspected,
+    /// All shards were checked, and no member can be blamed.
+    NoneOutdated,
+    /// This member's shards lack complete writes.
+    OwnOutdated,
 }
 
 impl ParityCheck {
@@ -61,21 +73,20 @@ impl ParityCheck {
     }
 
     /// Ends a parity check by verifying that the shards of each row fit together. It skips the rows
-    /// that were written since shortly before the check began. Returns whether this member's shards
-    /// lack complete writes.
+    /// that were written since shortly before the check began.
     pub(super) fn finish(
         self,
         result: StoreResult,
         replica: &Replica,
         outbox: &mut Outbox,
-    ) -> bool {
+    ) -> Finding {
         let Self { mut gather, overlay } = self;
         let Run { pg, layer, block, blocks } = gather.run;
         // A shard is corrupt, which the scrub itself handles, or the layer was deleted.
-        let Ok(StoreReply::Versioned(own)) = result else { return false };
+        let Ok(StoreReply::Versioned(own)) = result else { return Finding::Inconclusive };
         // Under a newer epoch, some of the others may have been evicted before their replies.
         if replica.view_epoch() != gather.epoch || replica.epoch() > gather.epoch {
-            return false;
+            return Finding::Inconclusive;
         }
         let held = |(row, (version, stamp, state))| ShardRow {
             committed: CopyBlock { version, stamp, state },
@@ -94,24 +105,43 @@ impl ParityCheck {
             .filter(is_at_rest)
             .filter(|row| !gather.layout.is_consistent(&gather.shards_at(*row, gather.watermark)))
             .collect();
-        let Some(row) = differing.first() else { return false };
+        let is_whole = |row: u64| is_at_rest(&row) && has_all_shards(&gather, row, replica);
+        let Some(&row) = differing.first() else {
+            let is_proof = !is_scrub && (block..block + u64::from(blocks)).all(is_whole);
+            return if is_proof { Finding::NoneOutdated } else { Finding::Inconclusive };
+        };
         let own = replica.disk();
-        let odd = odd_member(&gather, *row, replica);
+        let odd = odd_member(&gather, row, replica);
         if is_scrub {
             let other = odd.unwrap_or(own);
             let blocks = differing.len() as u32;
             let outcome =
                 if odd.is_some() { AuditOutcome::Rebuilding } else { AuditOutcome::Unresolved };
             outbox.emit(MemberOutput::ChunkDiffered { pg, layer, block, other, blocks, outcome });
-            if other != own {
+        }
+        match odd {
+            Some(odd) if odd == own => Finding::OwnOutdated,
+            Some(other) => {
                 // Shards have no digest in common, and one without a version starts no repair.
                 let digest = ChunkDigest { newest: Version::ZERO, content: 0 };
                 let request = Request::Digest { pg, layer, block, from: own, digest };
                 outbox.call(other, request, CallPurpose::Notice);
+                Finding::Suspected
             }
+            None if gather.layout.parity < 2 || is_whole(row) => Finding::NoneOutdated,
+            None => Finding::Suspected,
         }
-        odd == Some(own)
     }
+}
+
+/// Returns whether every in-sync member has sent a readable shard of `row`, and those are enough to name
+/// an outdated one.
+fn has_all_shards(gather: &Gather, row: u64, replica: &Replica) -> bool {
+    let readable = gather
+        .row(row)
+        .filter(|(_, held)| !matches!(held.committed.state, BlockState::Lost { .. }));
+    let needed = replica.current_view().in_sync.len().max(usize::from(gather.layout.data) + 2);
+    readable.count() >= needed
 }
 
 /// Returns whether this member verifies the parity of `row`. That falls to the in-sync member with
