@@ -27,6 +27,8 @@ pub struct Following {
     asked: Option<(PeerId, u64)>,
     /// The applied index that the last request named.
     asked_after: u64,
+    /// When the last request was sent.
+    asked_ms: u64,
     /// Advances through the candidates when one does not reply.
     attempt: usize,
     /// Since when the local Raft node has had no contact with a leader.
@@ -65,6 +67,14 @@ impl Following {
 
     pub fn waits_for_another_than(&self, peer: PeerId) -> bool {
         self.asked.is_some_and(|(asked, _)| asked != peer)
+    }
+
+    /// Returns whether the outstanding request was lost, or its reply, given that the leader's grant shows
+    /// newer entries. The leader has then replied to every request that preceded the renewal, which was
+    /// sent at `renewed_ms`. A later request may merely wait for a large reply.
+    pub fn is_lost(&self, renewed_ms: u64) -> bool {
+        mutant!(LostPollAwaited => return false);
+        self.asked.is_some() && self.asked_ms < renewed_ms
     }
 
     /// Returns whether this peer should poll. A Raft member receives the log through Raft. If it
@@ -114,6 +124,7 @@ impl Following {
         self.asked = Some((peer, cx.now_ms() + timeout_ms));
         let request = cx.replica.follower.request();
         self.asked_after = request.applied;
+        self.asked_ms = cx.now_ms();
         cx.send(peer, ServiceMessage::Follow { request });
     }
 

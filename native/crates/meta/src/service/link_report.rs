@@ -90,19 +90,19 @@ impl LinkReporter {
         }
     }
 
-    /// Returns the leader and the report for it, if one is due.
-    pub fn take_due<S: LogStore>(&mut self, cx: &Context<S>) -> Option<(PeerId, LinkReport)> {
+    /// Returns the report for the leader, if one is due.
+    pub fn take_due<S: LogStore>(&mut self, cx: &Context<S>) -> Option<LinkReport> {
         let state = cx.state()?;
         let is_repeated = self.report != LinkReport::default() && cx.now_ms() >= self.repeat_at_ms;
         if !self.is_urgent && !is_repeated {
             return None;
         }
-        let leader = cx.leader()?;
+        cx.leader()?;
         let mut report = self.report.clone();
         report.unreachable.retain(|peer| is_of_interest(state, *peer));
         self.repeat_at_ms = cx.now_ms() + REPEAT_MS;
         let is_urgent = std::mem::take(&mut self.is_urgent);
-        (is_urgent || report != LinkReport::default()).then_some((leader, report))
+        (is_urgent || report != LinkReport::default()).then_some(report)
     }
 
     /// Passes the leadership on if this leader is on the side of a failed link that was excluded.

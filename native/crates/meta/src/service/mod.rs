@@ -17,6 +17,7 @@ mod api;
 mod arrivals;
 mod clock;
 mod context;
+mod disk_reports;
 mod eviction;
 mod following;
 mod leader;
@@ -43,6 +44,7 @@ pub use self::arrivals::{Arrival, Arrivals, LogSource};
 use self::clock::ClusterClock;
 pub use self::clock::{SkewedClock, TOLERANCE_MS as CLOCK_TOLERANCE_MS, TimeReport};
 use self::context::Context;
+use self::disk_reports::DiskReports;
 use self::following::Following;
 use self::leadership::{HeadRequest, Leadership, OwnPeer, refuse_newer};
 use self::leases::LeaseClient;
@@ -97,6 +99,7 @@ pub struct MetaService<S> {
     leadership: Leadership,
     lease: LeaseClient,
     link_reporter: LinkReporter,
+    disk_reports: DiskReports,
     local_log: LocalLog<S>,
     watchdog: ControlWatchdog,
     key_request: KeyRequest,
@@ -125,6 +128,7 @@ impl<S: LogStore> MetaService<S> {
             leadership: Leadership::default(),
             lease: LeaseClient::default(),
             link_reporter: LinkReporter::default(),
+            disk_reports: DiskReports::default(),
             local_log: LocalLog::new(),
             watchdog: ControlWatchdog::default(),
             key_request: KeyRequest::default(),
@@ -197,6 +201,9 @@ impl<S: LogStore> MetaService<S> {
         self.lead(Leadership::tick_lease_bound)?;
         self.drive_sessions()?;
         self.send_link_report()?;
+        for report in self.disk_reports.take_unsent(&self.cx) {
+            self.send_to_leader(report)?;
+        }
         self.lead(Leadership::tick_members)?;
         self.watchdog.tick(&mut self.cx, &self.leadership.sessions)?;
         self.link_reporter.hand_over_if_excluded(&mut self.cx, &self.leadership.sessions)?;
@@ -347,12 +354,8 @@ impl<S: LogStore> MetaService<S> {
             self.gossip.await_eviction(&self.cx);
             self.poll_if_needed();
         }
-        let report = ServiceMessage::Report { disk, kind };
-        match self.leader() {
-            Some(leader) if leader == self.peer() => self.handle(leader, report)?,
-            Some(leader) => self.cx.send(leader, report),
-            None => {}
-        }
+        self.disk_reports.record(&self.cx, disk, kind);
+        self.send_to_leader(ServiceMessage::Report { disk, kind })?;
         self.settle()
     }
 
@@ -503,11 +506,17 @@ impl<S: LogStore> MetaService<S> {
     }
 
     fn send_link_report(&mut self) -> Result<(), Fatal> {
-        let Some((leader, report)) = self.link_reporter.take_due(&self.cx) else { return Ok(()) };
-        if leader == self.peer() {
-            return self.handle(leader, ServiceMessage::Links { report });
+        let Some(report) = self.link_reporter.take_due(&self.cx) else { return Ok(()) };
+        self.send_to_leader(ServiceMessage::Links { report })
+    }
+
+    /// Sends a message to the presumed leader, which may be this peer. Without one, it is dropped.
+    fn send_to_leader(&mut self, message: ServiceMessage) -> Result<(), Fatal> {
+        match self.leader() {
+            Some(leader) if leader == self.peer() => self.handle(leader, message)?,
+            Some(leader) => self.cx.send(leader, message),
+            None => {}
         }
-        self.cx.send(leader, ServiceMessage::Links { report });
         Ok(())
     }
 

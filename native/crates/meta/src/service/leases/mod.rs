@@ -114,6 +114,7 @@ impl<S: LogStore> MetaService<S> {
             let is_urgent = expects_election || needs_read_lease(&self.cx.config, self.state());
             self.lease.is_urgent = is_urgent;
             let sequence = self.lease.begin_renewal(leader, now_ms, retry_ms);
+            self.recovery.on_renewal(&self.cx, sequence);
             let process = self.cx.config.process;
             let level = shoal_state::level::supported();
             if leader == self.cx.config.peer {
@@ -148,6 +149,10 @@ impl<S: LogStore> MetaService<S> {
         applied: u64,
         time: Option<TimeReport>,
     ) {
+        if self.recovery.is_grant_behind(&self.cx, sequence, applied) {
+            self.recovery.withdraw_from(from, &mut self.lease, &mut self.cx.outbox);
+            return;
+        }
         // The cluster time of a delayed grant is outdated.
         let is_recent = |sent_ms| self.cx.now_ms() - sent_ms < duration_ms;
         if let Some(time) = time
@@ -156,12 +161,14 @@ impl<S: LogStore> MetaService<S> {
         {
             self.clock.adopt(time, self.cx.now());
         }
+        let is_poll_lost = applied > self.cx.applied_index()
+            && self.lease.sent_ms(sequence).is_some_and(|sent_ms| self.following.is_lost(sent_ms));
         if self.lease.accept_grant(sequence, duration_ms, applied, self.cx.now()) {
             self.lease.granter = Some(from);
             self.cx.leader_hint = Some(from).filter(|from| *from != self.cx.config.peer);
             self.gossip.expect_for_grant(&self.cx, applied, self.lease.needed_ms(duration_ms));
             // That peer is the leader and is reachable, whereas the one being polled may be down.
-            if self.following.waits_for_another_than(from) && self.should_poll() {
+            if (is_poll_lost || self.following.waits_for_another_than(from)) && self.should_poll() {
                 self.following.restart();
                 self.following.send_request(&mut self.cx);
             }

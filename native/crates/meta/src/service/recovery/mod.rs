@@ -15,6 +15,9 @@ use crate::service::leases::LeaseClient;
 use crate::service::{MetaService, Now, Output, ServiceMessage};
 use shoal_state::{Branch, ClusterState};
 
+/// A cluster recovery advances the log index by more than this.
+const RECOVERY_JUMP_MIN: u64 = 1 << 31;
+
 /// What this peer knows about recoveries of the cluster, beyond its own state.
 #[derive(Debug, Default)]
 pub struct Recovery {
@@ -24,6 +27,8 @@ pub struct Recovery {
     rival: Option<Rival>,
     /// A leader that lacks entries which this peer has committed (rule 60).
     rolled_back_leader: Option<PeerId>,
+    /// The sequence number of the latest renewal, and the index that was applied when it was sent.
+    renewal: Option<(u64, u64)>,
 }
 
 impl Recovery {
@@ -39,6 +44,29 @@ impl Recovery {
         self.rolled_back_leader = Some(leader);
         lease.invalidate();
         outbox.push(Output::SteppedDown);
+    }
+
+    /// Records that this peer sends the renewal with this sequence number.
+    pub fn on_renewal<S: LogStore>(&mut self, cx: &Context<S>, sequence: u64) {
+        self.renewal = Some((sequence, cx.applied_index()));
+    }
+
+    /// Returns whether the grant for the renewal `sequence` proves that the leader has lost committed
+    /// entries. A leader grants only after it has applied everything that was committed before the renewal.
+    ///
+    /// A Raft member compares its log instead, a restricted client is sent no index, and the only voter
+    /// steps down at this peer's poll.
+    pub fn is_grant_behind<S: LogStore>(
+        &self,
+        cx: &Context<S>,
+        sequence: u64,
+        applied: u64,
+    ) -> bool {
+        let has_several_voters = cx.state().is_some_and(|state| state.voters().voters.len() > 2);
+        let is_follower = cx.replica.node.is_none() && cx.restricted(cx.config.peer).is_none();
+        let known = self.renewal.filter(|(latest, _)| *latest == sequence);
+        let lost = known.map_or(0, |(_, index)| index.saturating_sub(applied));
+        has_several_voters && is_follower && (1..RECOVERY_JUMP_MIN).contains(&lost)
     }
 
     /// Declares every state before `incarnation` obsolete.

@@ -216,3 +216,38 @@ fn a_voter_does_not_follow_a_majority_that_was_restored() {
         assert_eq!(without_and_with(Mutant::RolledBackLeaderFollowed, run), [true, false]);
     }
 }
+
+/// All three voters are restored, while peer 4 keeps running with the lost changes.
+#[test]
+fn a_peer_without_a_vote_does_not_follow_voters_that_were_restored() {
+    let event = || Command::RecordEvent {
+        severity: shoal_state::Severity::Info,
+        code: "test".into(),
+        message: "a change".into(),
+        subject: "cluster".into(),
+    };
+    let keeps_its_history = || {
+        let mut cluster = TestCluster::new(22, 4);
+        cluster.add_voter(2);
+        cluster.add_voter(3);
+        cluster.run_ms(6_000);
+        let images = [1, 2, 3].map(|id| (id, cluster.dirs[&id].copy()));
+        (0..20).for_each(|_| drop(cluster.ok(1, event())));
+        cluster.compare();
+        let lost_index = cluster.state(4).index();
+        (1..=3).for_each(|id| cluster.stop(id));
+        // No message of the lost history may still be in transit.
+        cluster.network.clear();
+        cluster.dirs.extend(images);
+        (1..=3).for_each(|id| cluster.start(id));
+        cluster.run_ms(10_000);
+        (0..40).for_each(|_| drop(cluster.ok(1, event())));
+        cluster.run_ms(10_000);
+        cluster.services[&4].rolled_back_leader().is_some()
+            && cluster.state(4).index() == lost_index
+    };
+    assert_eq!(
+        without_and_with(Mutant::RolledBackLeaderFollowed, keeps_its_history),
+        [true, false]
+    );
+}
