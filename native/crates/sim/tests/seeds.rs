@@ -87,6 +87,8 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ),
     // The simulator started more audits than a member accepts, and an erased shard stayed unread.
     ("erasure,liveness,audits,double-faults", 139_059),
+    // A trial expected the eviction of a replica that no head was waiting for.
+    ("plain,liveness,paths,sites,outages", 13_130_097),
 ];
 
 /// Returns the `fixed` seeds. The full run adds `count` seeds that no other version has tested, and

@@ -140,9 +140,11 @@ pub fn is_quiescent(snapshots: &Snapshots, control: &ControlPlane, cx: &Context)
     };
     // A full disk may retry its resync forever.
     let is_settled = is_in_sync(control, cx) && !cx.disks.values().any(resyncs);
+    let suspects = |disk: &DiskState| disk.member.as_ref().is_some_and(|one| one.has_suspicions());
     let is_served = !cx.has_services() || has_heads(cx);
     let is_tidy = cx.disks.keys().all(|disk| find_stray_block(*disk, cx).is_none())
         && snapshots.are_snapshots_settled(cx)
+        && !cx.disks.values().any(suspects)
         && cx.committed.deleted.all_forgotten()
         && find_deleted_volume_metadata(cx).is_none();
     // On a full disk, a merge may continue at any time, and its writes must reach all replicas.

@@ -135,15 +135,23 @@ impl Simulation {
         self.pass(RECOVERY_US, cx);
     }
 
-    /// After the stalls, one site that is not excluded has all in-sync replicas, and serves its volumes.
+    /// After the stalls, one site that is not excluded has enough replicas of every PG, and serves its
+    /// volumes. It has all in-sync replicas, except in a PG that no volume uses: a link that stalls no
+    /// head costs no replica.
     fn expect_one_site(&mut self, cx: &mut Context) {
         self.pass(STALL_US_MAX + RECOVERY_US, cx);
         self.demand_service(cx);
+        let is_used = |pg| {
+            let mut volumes = cx.committed.volumes.keys();
+            volumes.any(|id| (0..cx.volume_blocks(*id)).any(|block| cx.pg_of(*id, block) == pg))
+        };
         let continues = |half: &&Vec<u64>| {
             cx.committed.records.values().all(|record| {
-                let mut peers = record.in_sync.iter().map(|disk| cx.plan.peer_of(*disk));
-                peers.len() >= cx.plan.min_in_sync as usize
-                    && peers.all(|peer| half.contains(&peer) && !is_excluded(peer, cx))
+                let peers = record.in_sync.iter().map(|disk| cx.plan.peer_of(*disk));
+                let kept =
+                    peers.filter(|peer| half.contains(peer) && !is_excluded(*peer, cx)).count();
+                kept >= cx.plan.min_in_sync as usize
+                    && (kept == record.in_sync.len() || !is_used(record.pg))
             })
         };
         if let Some(kept) = cx.plan.halves().iter().find(continues) {
