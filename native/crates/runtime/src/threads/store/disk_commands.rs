@@ -161,7 +161,7 @@ impl StoreThread {
         result: i32,
     ) {
         if op.has_succeeded(result) {
-            self.commands.check.on_succeeded(&op);
+            self.commands.check.on_succeeded(&op, issued_us);
         } else {
             self.fence_if_shrunk(device);
         }

@@ -8,16 +8,14 @@ use std::io;
 
 use shoal_store::layout::{CELL_BYTES, LOG_DEVICE_OFFSET, Layout};
 use shoal_store::{Device, DiskIo, Identity, IoKind, Probe, probe};
-use shoal_types::checksum::crc32c;
 
+use super::write_samples::WriteSamples;
 use crate::disk::port::DiskOp;
 
 /// The interval between two checks that a disk still holds its store.
 const INTERVAL_US: u64 = 10_000_000;
 /// The delay of a check after the store has found a corrupt block.
 const SUSPICION_US: u64 = 100_000;
-/// The number of the newest writes to the logs that are read back.
-const SAMPLES: usize = 3;
 /// One write that differs is ordinary corruption, which the checksums of the store handle.
 const DIFFERENCES_MAX: usize = 1;
 
@@ -45,15 +43,6 @@ fn name(device: Device) -> &'static str {
     }
 }
 
-/// The first bytes of a completed write to a log. They are read back later, to detect a disk that
-/// has lost writes or was rolled back.
-#[derive(Clone, Copy)]
-struct Sample {
-    offset: u64,
-    bytes: usize,
-    crc: u32,
-}
-
 /// The read that is in flight to check that a disk still holds its store.
 #[derive(Clone, Copy)]
 enum Step {
@@ -63,6 +52,7 @@ enum Step {
     /// left to the scrub, which rewrites it.
     Last(Device),
     Sample {
+        area: usize,
         index: usize,
         differences: usize,
     },
@@ -84,43 +74,48 @@ pub(crate) struct MediumCheck {
     layout: Layout,
     due_us: u64,
     step: Option<Step>,
-    /// The newest writes to the logs. The next field has those as of the last check, which are the
-    /// only ones that certainly precede a rollback.
-    newest: [Option<Sample>; SAMPLES],
-    earlier: [Option<Sample>; SAMPLES],
+    /// The recent writes to each log. With a log device, the drive's own cells are sampled too.
+    samples: Vec<WriteSamples>,
     /// The store's counts of read errors and corrupt blocks, as last seen.
     read_failures: (u64, u64),
 }
 
 impl MediumCheck {
     pub fn new(identity: Identity, layout: Layout, now_us: u64) -> Self {
-        let (newest, earlier, read_failures) = Default::default();
+        let drive = layout.pages.map(|_| layout.cells);
+        let areas = [layout.data_log, layout.meta_log].into_iter().chain(drive);
+        let samples = areas.map(WriteSamples::new).collect();
         let due_us = now_us + INTERVAL_US;
-        Self { identity, layout, due_us, step: None, newest, earlier, read_failures }
+        Self { identity, layout, due_us, step: None, samples, read_failures: (0, 0) }
     }
 
-    /// Forgets the samples that a command of the store overwrites.
+    /// Forgets the samples that a command of the store overwrites or discards.
     pub(super) fn on_issued(&mut self, io: &DiskIo) {
-        let IoKind::Write { offset, bufs, .. } = &io.kind else { return };
-        let range = *offset..offset + bufs.iter().map(|buf| buf.len() as u64).sum::<u64>();
-        for sample in self.newest.iter_mut().chain(&mut self.earlier) {
-            sample.take_if(|sample| range.contains(&sample.offset));
+        let (offset, bytes) = match &io.kind {
+            IoKind::Write { offset, bufs, .. } => {
+                (*offset, bufs.iter().map(|buf| buf.len() as u64).sum())
+            }
+            IoKind::Discard { offset, len } => (*offset, *len),
+            IoKind::Read { .. } | IoKind::Sync(_) => return,
+        };
+        self.samples.iter_mut().for_each(|area| area.forget(offset..offset + bytes));
+    }
+
+    /// Records a command that was issued at `issued_us`, and has succeeded.
+    pub(super) fn on_succeeded(&mut self, op: &DiskOp, issued_us: u64) {
+        if let DiskOp::Write { offset, bufs, ciphertext, length, .. } = op {
+            self.on_written(*offset, *length, ciphertext.as_ref().unwrap_or(&bufs[0]), issued_us);
         }
     }
 
-    /// Records a command that has succeeded.
-    pub(super) fn on_succeeded(&mut self, op: &DiskOp) {
-        if let DiskOp::Write { offset, bufs, ciphertext, durable: true, .. } = op {
-            self.on_written(*offset, ciphertext.as_ref().unwrap_or(&bufs[0]));
-        }
-    }
-
-    fn on_written(&mut self, offset: u64, stored: &[u8]) {
-        let logs = [self.layout.data_log, self.layout.meta_log];
-        if logs.iter().any(|log| log.contains(offset / CELL_BYTES)) {
-            let bytes = stored.len().min(CELL_BYTES as usize);
-            self.newest.rotate_right(1);
-            self.newest[0] = Some(Sample { offset, bytes, crc: crc32c(&stored[..bytes]) });
+    /// Samples a write of `length` bytes, which begins with `stored`. A busy log is checked early, before
+    /// it overwrites its samples.
+    fn on_written(&mut self, offset: u64, length: usize, stored: &[u8], now_us: u64) {
+        if let Some(area) = self.samples.iter_mut().find(|area| area.contains(offset)) {
+            area.record(offset, length, stored, now_us);
+            if area.is_half_overwritten() {
+                self.due_us = self.due_us.min(now_us);
+            }
         }
     }
 
@@ -142,6 +137,7 @@ impl MediumCheck {
         self.due_us()?;
         self.due_us = now_us + INTERVAL_US;
         self.step = Some(Step::First(Device::Data));
+        self.samples.iter_mut().for_each(WriteSamples::begin_check);
         Some(0)
     }
 
@@ -177,26 +173,29 @@ impl MediumCheck {
         if device == Device::Data && self.layout.pages.is_some() {
             return self.read(Step::First(Device::Log), LOG_DEVICE_OFFSET);
         }
-        self.read_sample(0, 0)
+        self.read_sample(0, 0, 0)
     }
 
     fn on_sample(&mut self, step: Step, cell: Result<&[u8], i32>) -> Verdict {
-        let Step::Sample { index, differences } = step else { unreachable!("a sample was read") };
-        // The store may have overwritten the cell during the read.
-        let has_changed = self.earlier[index]
-            .zip(cell.ok())
-            .is_some_and(|(sample, cell)| crc32c(&cell[..sample.bytes]) != sample.crc);
-        self.read_sample(index + 1, differences + usize::from(has_changed))
+        let Step::Sample { area, index, differences } = step else {
+            unreachable!("a sample was read")
+        };
+        let has_changed = cell.is_ok_and(|cell| self.samples[area].has_changed(index, cell));
+        self.read_sample(area, index + 1, differences + usize::from(has_changed))
     }
 
-    fn read_sample(&mut self, first: usize, differences: usize) -> Verdict {
+    /// Reads the next sample, from the one with the index `first` in `area` on.
+    fn read_sample(&mut self, area: usize, first: usize, differences: usize) -> Verdict {
         if differences > DIFFERENCES_MAX {
             return Verdict::Failed(StoreFault::RolledBack);
         }
-        match (first..SAMPLES).find_map(|index| Some((index, self.earlier[index]?))) {
-            Some((index, sample)) => self.read(Step::Sample { index, differences }, sample.offset),
+        match self.samples.get(area).map(|samples| samples.next_to_check(first)) {
+            Some(Some((index, offset))) => {
+                self.read(Step::Sample { area, index, differences }, offset)
+            }
+            Some(None) => self.read_sample(area + 1, 0, differences),
             None => {
-                self.earlier = self.newest;
+                self.samples.iter_mut().for_each(WriteSamples::end_check);
                 Verdict::Passed
             }
         }
@@ -255,17 +254,23 @@ mod tests {
         }
 
         /// Writes cell `index` of the data log, as the store would.
-        fn append(&mut self, check: &mut MediumCheck, index: u64, byte: u8) -> u64 {
-            let offset = check.layout.data_log.offset() + index * CELL_BYTES;
+        fn append(&mut self, check: &mut MediumCheck, index: u64, byte: u8) {
+            self.write(check, check.layout.data_log.offset() + index * CELL_BYTES, byte, 0);
+        }
+
+        fn write(&mut self, check: &mut MediumCheck, offset: u64, byte: u8, now_us: u64) {
             let kind = IoKind::Write { offset, bufs: vec![vec![byte; CELL].into()], durable: true };
             check.on_issued(&DiskIo { id: IoId(1), kind });
             self.cell(offset).fill(byte);
-            check.on_written(offset, &[byte; CELL]);
-            offset
+            check.on_written(offset, CELL, &[byte; CELL], now_us);
         }
 
         fn check(&mut self, check: &mut MediumCheck) -> Verdict {
-            let mut verdict = Verdict::Read(check.begin(0).unwrap());
+            self.check_at(check, 0)
+        }
+
+        fn check_at(&mut self, check: &mut MediumCheck, now_us: u64) -> Verdict {
+            let mut verdict = Verdict::Read(check.begin(now_us).unwrap());
             while let Verdict::Read(offset) = verdict {
                 verdict = check.on_read(Ok(self.cell(offset)), BYTES as u64);
             }
@@ -297,12 +302,66 @@ mod tests {
         let mut image = media.clone();
         // The log wraps around between two checks.
         for byte in 1..=3 {
-            (0..3).for_each(|index| _ = media.append(&mut check, index, byte));
+            (0..3).for_each(|index| media.append(&mut check, index, byte));
             assert_eq!(media.check(&mut check), Verdict::Passed);
         }
-        media.cell(check.layout.data_log.offset())[9] ^= 1;
+        media.cell(check.layout.data_log.offset() + CELL_BYTES)[9] ^= 1;
         assert_eq!(media.check(&mut check), Verdict::Passed);
-        (3..9).for_each(|index| _ = image.append(&mut check, index, 4));
+        (3..9).for_each(|index| image.append(&mut check, index, 4));
         assert_eq!(image.check(&mut check), Verdict::Failed(StoreFault::RolledBack));
+    }
+
+    /// Writes 900 cells of `area` in turn, `gap_us` apart, and runs the checks that become due. Before the
+    /// write with the number `at`, the media return to their contents of `lost` writes earlier.
+    fn notices_rollback(name: &str, has_log: bool, gap_us: u64, lost: u64, at: u64) -> bool {
+        let (mut check, mut media) = format(name, at, has_log);
+        let area = if has_log { check.layout.cells } else { check.layout.data_log };
+        let mut image = None;
+        for number in 0..900 {
+            if number == at - lost {
+                image = Some(media.clone());
+            }
+            if number == at {
+                media = image.take().unwrap();
+            }
+            let now_us = number * gap_us;
+            let offset = area.offset() + number % area.cells * CELL_BYTES;
+            media.write(&mut check, offset, 1 + (number / area.cells) as u8, now_us);
+            if check.due_us().unwrap() <= now_us
+                && media.check_at(&mut check, now_us) != Verdict::Passed
+            {
+                assert!(number >= at, "a check has failed before the rollback");
+                return true;
+            }
+        }
+        false
+    }
+
+    #[test]
+    fn a_short_rollback_between_two_checks_is_noticed() {
+        for at in [305, 333, 399] {
+            assert!(notices_rollback("steady", false, 100_000, 12, at), "1.2 s before write {at}");
+            assert!(notices_rollback("sparse", false, 30_000_000, 2, at), "two writes before {at}");
+            assert!(notices_rollback("busy", false, 10, 40, at), "a sixth of the log before {at}");
+            assert!(
+                notices_rollback("drive", true, 100_000, 12, at),
+                "beside a log device, at {at}"
+            );
+        }
+        assert!(!notices_rollback("intact", false, 10, 0, 300));
+    }
+
+    #[test]
+    fn discarded_cells_are_no_evidence() {
+        let (mut check, mut media) = format("discard", 1, true);
+        let offset = check.layout.cells.offset();
+        let image = media.clone();
+        (0..2).for_each(|index| media.write(&mut check, offset + index * CELL_BYTES, 1, 0));
+        check.on_issued(&DiskIo {
+            id: IoId(1),
+            kind: IoKind::Discard { offset, len: 2 * CELL_BYTES },
+        });
+        media = image;
+        assert_eq!(media.check(&mut check), Verdict::Passed);
     }
 }

@@ -33,6 +33,7 @@ mod stack_counts;
 mod stall_detector;
 mod verification;
 mod write_ahead;
+mod write_samples;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
