@@ -3,7 +3,7 @@
 
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { job, simulate } from '../../sim/site.ts'
+import { job, type Site, simulate } from '../../sim/site.ts'
 
 const test = suite('backups over weeks')
 const dayMs = 86_400_000
@@ -142,5 +142,45 @@ for (const fate of ['stays', 'is deleted', 'has no backup under its last name'] 
       )
       assert.equal(await site.codes(), [])
     }))
+
+/** Returns the number of backups within ten minutes after `end` has ended a lead of the cluster time. */
+async function backupsAfterLead(
+  site: Site,
+  leadMs: number,
+  end: () => Promise<void>,
+): Promise<number> {
+  const { stage, cluster, world } = site
+  await site.setUp(null)
+  setClocks(site, leadMs)
+  await stage.require(cluster, 'time.step', { body: { mode: 'correct', by_ms: leadMs } })
+  setClocks(site, 0)
+  await site.schedule(30)
+  await world.outside.sleep(600_000)
+  const before = (await site.list()).length
+  await end()
+  await world.outside.sleep(600_000)
+  assert.is(cluster.state.clock.suspended_ms, null)
+  return (await site.list()).length - before
+}
+
+function setClocks({ cluster }: Site, errorMs: number): void {
+  for (const peer of cluster.peers) peer.setClock(errorMs)
+  cluster.time.review()
+}
+
+test('a backup follows an outage that a wrong cluster time has hidden', () =>
+  simulate(async site => {
+    const outage = async () => {
+      for (const peer of site.cluster.peers) peer.setPowered(false)
+      await site.pass(2)
+      for (const peer of site.cluster.peers) peer.setPowered(true)
+    }
+    assert.is(await backupsAfterLead(site, 2 * dayMs, outage), 1)
+  }))
+
+test('clocks that return to the cluster time while the cluster runs cause no backup', () =>
+  simulate(async site => {
+    assert.is(await backupsAfterLead(site, 300_000, async () => setClocks(site, 300_000)), 0)
+  }))
 
 test.run()
