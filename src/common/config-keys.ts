@@ -222,12 +222,12 @@ export const configKeys = {
   },
   'data.lanes': {
     kind: 'count',
-    default: 0,
+    default: null,
     min: 0,
     max: 16,
     doc:
       'Most I/O threads among which one busy volume is divided. With 1, such a volume only leaves a ' +
-      'thread that it shares with a light one. 0 disables both.',
+      'thread that it shares with a light one. 0 disables both. Default: half of the cores.',
   },
   'data.confine': {
     kind: 'flag',

@@ -33,7 +33,7 @@ export function dataConfig(
     seek: [...config['net.seek']],
     io_threads: config['data.io_threads'] || defaultIoThreads(cores),
     link_threads: config['data.link_threads'] ?? defaultLinkThreads(cores),
-    lanes: config['data.lanes'],
+    lanes: config['data.lanes'] ?? defaultLanes(cores),
     poll_us: config['data.poll_us'],
     memory_budget_bytes: config['data.memory'],
     lease_ms: config['data.lease'],
@@ -52,6 +52,11 @@ function defaultIoThreads(cores: number): number {
 function defaultLinkThreads(cores: number): number {
   if (cores < 6) return 0
   return cores < 16 ? 2 : 3
+}
+
+/** Returns the most lanes of one volume by default. The stores and the clients need cores too. */
+function defaultLanes(cores: number): number {
+  return Math.min(Math.floor(cores / 2), 16)
 }
 
 /** Replaces the configuration file atomically, unless its contents are already the same. */

@@ -22,10 +22,12 @@ test('the threads follow from the cores, unless they are set', () => {
   assert.is(threads(2, { 'data.io_threads': 1, 'data.link_threads': 2 }), '1+2')
 })
 
-test('a volume is divided into lanes only on request', () => {
+test('a volume may use half of the cores for its lanes, unless that is set', () => {
   const lanes = (cores: number, flags: ConfigOverrides = {}): number =>
     dataConfig(loadConfig({ flags }), peerPaths('/srv/shoal'), cores).lanes
-  assert.equal([lanes(32), lanes(32, { 'data.lanes': 8 })], [0, 8])
+  const defaults = [1, 2, 5, 16, 512].map(cores => lanes(cores))
+  assert.equal(defaults, [0, 1, 2, 8, 16])
+  assert.is(lanes(32, { 'data.lanes': 0 }), 0)
 })
 
 function mayClockStop(files: Record<string, string>, flags: ConfigOverrides = {}): boolean {

@@ -216,6 +216,7 @@ fn start_io_threads(context: &mut Context) -> io::Result<()> {
         thread: 0,
         threads: senders.clone(),
         clocks: Arc::default(),
+        light_until_us: senders.iter().map(|_| 0.into()).collect(),
         lanes_max: context.config.lanes,
         forced: Forced::from_environment().map_err(io::Error::other)?,
     };

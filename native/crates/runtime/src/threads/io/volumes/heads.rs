@@ -31,7 +31,7 @@ pub enum Requester {
 /// What a head has done since the last call of [`HeadTable::take_activity`].
 pub struct Activity {
     pub key: HeadKey,
-    pub has_requests: bool,
+    pub requests: u64,
     /// The mean depth of its queue.
     pub depth: u64,
     /// The threads of its lanes.
@@ -174,11 +174,11 @@ impl HeadTable {
             let Some(hosted) = self.heads.get_mut(key) else { return false };
             let demand = std::mem::take(&mut hosted.demand);
             let may_have_lanes = hosted.head.lanes() > 0 || hosted.head.pause_until_us().is_some();
-            hosted.is_watched = may_have_lanes || !demand.is_empty();
+            hosted.is_watched = may_have_lanes || demand.requests() > 0;
             if hosted.is_watched {
                 all.push(Activity {
                     key: *key,
-                    has_requests: !demand.is_empty(),
+                    requests: demand.requests(),
                     depth: demand.depth(hosted.head.depth()),
                     lanes: hosted.routes.threads().take(hosted.head.lanes()).collect(),
                     may_have_lanes,

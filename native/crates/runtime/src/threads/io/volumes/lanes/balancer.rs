@@ -2,8 +2,10 @@
 //! [`Policy`] decides. A thread whose queues are shallow reads no clock and sets no timer for this.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use shoal_engine::head::LANES_MAX;
+use tracing::debug;
 
 use super::LaneSettings;
 use super::policy::{Change, Policy, Window, is_deep, is_shallow};
@@ -12,6 +14,8 @@ use crate::threads::io::volumes::heads::{Activity, HeadTable};
 
 /// The time for which volumes and threads are measured between two decisions.
 const WINDOW_US: u64 = 50_000;
+/// Lanes avoid a thread for this long after a light volume there has had a request.
+const LIGHT_US: u64 = 3 * WINDOW_US;
 
 /// Divides and joins the volumes of one thread.
 pub struct Balancer {
@@ -44,12 +48,13 @@ impl Balancer {
     #[inline]
     pub fn tick(&mut self, now_us: u64, heads: &mut HeadTable) {
         if now_us >= self.window_end_us {
+            let length_us = now_us - self.window_end_us + WINDOW_US;
             self.window_end_us = now_us + WINDOW_US;
-            self.review(now_us, heads);
+            self.review(now_us, length_us, heads);
         }
     }
 
-    fn review(&mut self, now_us: u64, heads: &mut HeadTable) {
+    fn review(&mut self, now_us: u64, length_us: u64, heads: &mut HeadTable) {
         let volumes = heads.take_activity();
         let lanes_max = usize::from(self.settings.lanes_max.min(LANES_MAX));
         if lanes_max == 0 {
@@ -57,18 +62,26 @@ impl Balancer {
         }
         let mut loads = self.measure(now_us, volumes.iter().any(|one| is_deep(one.depth)));
         let mut policies = std::mem::take(&mut self.policies);
-        let is_light = |one: &&Activity| one.has_requests && is_shallow(one.depth);
-        let light = volumes.iter().filter(is_light).count();
+        let is_light = |one: &Activity| one.requests > 0 && is_shallow(one.depth);
+        let has_light_volume = self.share_light_volumes(now_us, volumes.iter().any(is_light));
         self.has_lanes = false;
         for volume @ Activity { key, depth, lanes, .. } in &volumes {
             let mut policy = policies.remove(key).unwrap_or_default();
-            let has_light_neighbour = light > usize::from(is_light(&volume));
-            let home = self.settings.thread;
-            let window = Window { home, lanes, depth: *depth, loads: &loads, has_light_neighbour };
+            let window = Window {
+                home: self.settings.thread,
+                lanes,
+                depth: *depth,
+                rate: volume.requests * 1_000_000 / length_us,
+                loads: &loads,
+                has_light_volume: &has_light_volume,
+            };
             let change = match self.settings.forced {
                 Some(forced) => policy.force(forced, &window, lanes_max),
                 None => policy.review(&window, lanes_max),
             };
+            if let Some(change) = &change {
+                debug!(volume = %heads.volume(*key), ?change, ?window, "changing the lanes of a volume");
+            }
             self.policies.insert(*key, policy);
             self.has_lanes |= volume.may_have_lanes || change.is_some();
             match change {
@@ -81,6 +94,16 @@ impl Balancer {
                 None => {}
             }
         }
+    }
+
+    /// Publishes whether this thread has a light volume, and returns that of every thread.
+    fn share_light_volumes(&self, now_us: u64, has_light_volume: bool) -> Vec<bool> {
+        let LaneSettings { thread, light_until_us, .. } = &self.settings;
+        if has_light_volume {
+            light_until_us[*thread].store(now_us + LIGHT_US, Ordering::Relaxed);
+        }
+        let is_recent = |until_us: &AtomicU64| now_us < until_us.load(Ordering::Relaxed);
+        light_until_us.iter().map(is_recent).collect()
     }
 
     /// Returns the load of each thread in the window that has ended. It is known only if a queue was deep at

@@ -9,6 +9,7 @@ mod policy;
 mod post;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 use shoal_engine::head::{HeadCommand, HeadEvent, Instruction, Lane};
@@ -34,6 +35,8 @@ pub struct LaneSettings {
     pub threads: Vec<Sender<IoMessage>>,
     /// The clocks of their processor times, once all have started.
     pub clocks: Arc<OnceLock<Vec<ThreadClock>>>,
+    /// For each thread, the time until which it counts as serving a light volume.
+    pub light_until_us: Arc<[AtomicU64]>,
     /// The most lanes of one volume; 0 if no volume is divided.
     pub lanes_max: u8,
     pub forced: Option<Forced>,
