@@ -1,7 +1,12 @@
 // The API routes that measure the I/O of the whole cluster, for `shoal top`, and of one volume.
 
 import { Type } from 'typebox'
-import { DelaySchema, ioFields, StatsSchema } from '../../services/cluster/stats/schemas.ts'
+import {
+  DelaySchema,
+  ioFields,
+  LimitingThreadSchema,
+  StatsSchema,
+} from '../../services/cluster/stats/schemas.ts'
 import { windowMsLimits } from '../../services/cluster/stats/stats.ts'
 import { define } from '../route.ts'
 import { Name, Nullable } from './schemas.ts'
@@ -40,6 +45,7 @@ export const statsRoutes = {
       reply: Type.Object({
         ...ioFields,
         delay: Nullable(DelaySchema),
+        thread: Nullable(LimitingThreadSchema),
         disk_write_us: Nullable(
           Type.Integer({
             description: 'the median latency of small writes on `delay.disk` itself',

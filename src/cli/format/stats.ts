@@ -1,6 +1,11 @@
 // Formats I/O statistics: the tables of `shoal top` and the I/O line of `shoal status`.
 import type { Reply } from '../../api/contract.ts'
-import { explainDelay, formatDelay, formatDelayCause } from '../../common/text/delay.ts'
+import {
+  explainDelay,
+  explainThread,
+  formatDelay,
+  formatDelayCause,
+} from '../../common/text/delay.ts'
 import { formatCount, formatLatency, formatThroughput } from '../../common/text/figures.ts'
 import { type Column, renderTable } from '../../common/text/table.ts'
 
@@ -39,7 +44,8 @@ export function volumeIoFields(io: Reply<'volume.io'>): [string, string][] {
   const rates: [string, string] = ['io', formatIoLine({ total: io, unreported: io.unreported })]
   if (!io.delay) return [rates]
   const cause = explainDelay(io.delay, io.disk_write_us)
-  return [rates, ['latency', formatDelay(io.delay)], ['waits for', cause]]
+  const thread: [string, string][] = io.thread ? [['busy thread', explainThread(io.thread)]] : []
+  return [rates, ['latency', formatDelay(io.delay)], ['waits for', cause], ...thread]
 }
 
 /** Formats the cluster's I/O line, followed by one table. */

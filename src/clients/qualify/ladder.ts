@@ -1,8 +1,10 @@
 // Climbs the ladder of `shoal qualify`: each drive, each link, a volume and its block device. All loads
 // take the real data path, on scratch volumes (docs/internals/qualify.md).
+
 import type { Reply } from '../../api/contract.ts'
 import { poll } from '../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
+import { loadsBetween } from '../../common/os/thread-times.ts'
 import { retry } from '../../common/retry.ts'
 import { formatSize } from '../../common/units.ts'
 import {
@@ -304,12 +306,8 @@ export class Ladder {
  * counters also span the requests around the load, during which the threads are nearly idle.
  */
 function threadsBetween(peer: number, [before, after]: [Counters, Counters], sample: Sample) {
-  return after.threads.flatMap(({ id, name, run_us, wait_us }): BusyThread[] => {
-    const earlier = before.threads.find(one => one.id === id)
-    if (!earlier) return []
-    const running = run_us - earlier.run_us
-    const waiting = wait_us - earlier.wait_us
-    const span = Math.max(sample.elapsed_us, running + waiting)
-    return [{ peer, thread: name, running: running / span, waiting: waiting / span }]
-  })
+  return loadsBetween(before.threads, after.threads, sample.elapsed_us).map(one => ({
+    peer,
+    ...one,
+  }))
 }

@@ -1,9 +1,9 @@
 // Names what limits the writes of a volume, from the ladder alone. Each drive and link has a ceiling: the
 // rate of the volume at which that part is saturated (docs/internals/qualify.md).
+import { isSaturated } from '../../common/os/thread-times.ts'
+import { threadAdvice } from '../../common/text/delay.ts'
 import { type BusyThread, type Measurement, nameOf, type Rung } from './report.ts'
 
-/** A thread that runs or is ready to run for this share of the time has no reserve. */
-const busyShare = 0.85
 /** A rate below this share of another differs from it by more than the noise of a short run. */
 const clearlyBelow = 0.7
 /**
@@ -115,7 +115,7 @@ function threadNear(
 }
 
 function isBusy(thread: BusyThread | null): thread is BusyThread {
-  return thread !== null && thread.running + thread.waiting >= busyShare
+  return thread !== null && isSaturated(thread)
 }
 
 /**
@@ -187,13 +187,12 @@ function linkLimit({ rung, rate }: Ceiling, ceilings: readonly Ceiling[]): Limit
   return { cause: 'the network', next: 'use a faster network for replication' }
 }
 
-function processorLimit({ peer, waiting }: BusyThread): Limit {
-  if (waiting >= 1 - clearlyBelow) {
-    const next = 'stop the programs that compete for its cores, or add cores'
-    return { cause: `a busy core on peer ${peer}`, next }
+function processorLimit(busy: BusyThread): Limit {
+  const { isStarved, next } = threadAdvice(busy)
+  return {
+    cause: `${isStarved ? 'a busy core' : `the thread ${busy.thread}`} on peer ${busy.peer}`,
+    next,
   }
-  const next = 'spread the load over more volumes and disks, each of which has its own thread'
-  return { cause: `the speed of one core on peer ${peer}`, next }
 }
 
 function median(values: readonly number[]): number {

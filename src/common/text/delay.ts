@@ -39,3 +39,34 @@ export function explainDelay(delay: Delay, diskWriteUs: number | null): string {
   const rest = isElsewhere ? ', so the rest is in the network, its queue or large requests' : ''
   return `${formatDelayCause(delay)}; ${own}${rest}`
 }
+
+/** A thread without reserve, with the shares of the time in which it has run and has waited for a core. */
+interface BusyThread {
+  thread: string
+  running: number
+  waiting: number
+}
+
+/** A thread that waits for a core for this share of the time competes with other work. */
+const starvedShare = 0.3
+
+/** Returns whether a thread without reserve lacks a core, and how the operator can relieve it. */
+export function threadAdvice({ thread, waiting }: BusyThread): {
+  isStarved: boolean
+  next: string
+} {
+  if (waiting >= starvedShare)
+    return { isStarved: true, next: 'stop the programs that compete for its cores, or add cores' }
+  const next = /^(store|link)-d/.test(thread)
+    ? 'add disks, or divide that drive with shoal disk add --stores'
+    : 'spread the load over more volumes'
+  return { isStarved: false, next }
+}
+
+/** Describes the thread that limits a volume, with the operator's next step. */
+export function explainThread(busy: BusyThread & { peer: string }): string {
+  const { isStarved, next } = threadAdvice(busy)
+  const percent = (share: number) => `${Math.round(100 * share)} %`
+  const waits = isStarved ? ` and waits for a core ${percent(busy.waiting)}` : ''
+  return `${busy.thread} on ${busy.peer}, which runs ${percent(busy.running)}${waits} of the time; ${next}`
+}

@@ -5,6 +5,7 @@ import { Releases } from '../../api/releases.ts'
 import type { EventQuery, Services } from '../../api/services.ts'
 import type { Clock } from '../../common/clock.ts'
 import type { ConfigReport } from '../../common/config-report.ts'
+import { readThreads } from '../../common/os/thread-times.ts'
 import { systemRandom } from '../../common/random.ts'
 import { programVersion } from '../../common/version.ts'
 import { DataClient } from '../../data/client.ts'
@@ -341,10 +342,11 @@ function monitoringServices(
   }
 }
 
-function statsService({ cluster, clock, peer, gossip }: ServicesInit): Stats {
+function statsService({ cluster, clock, peer, gossip, paths }: ServicesInit): Stats {
   return new Stats(cluster, {
     clock,
     selfId: () => peer.peerId,
+    threads: () => readThreads(new DataProcess(paths).pid),
     measureRemote: (id, windowMs) => gossip.measureIo(id, windowMs),
   })
 }

@@ -2068,6 +2068,10 @@ export type VolumeCounters = {
   errors: number
   /** The operations that are in flight now, including those that wait at a limit. */
   in_flight: number
+  /** The index of the volume's I/O thread. */
+  io_thread: number
+  /** The number of its lanes, which is 0 unless it is divided. */
+  lanes: number
   /**
    * The time that the requests have spent in each stage of the head. It stays 0 on a peer that
    * only forwards a shared volume.

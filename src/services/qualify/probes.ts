@@ -1,11 +1,12 @@
 // This peer's part in the ladder of `shoal qualify`: it describes its machine, reads its counters, and
 // runs one load at a time on a scratch volume (docs/internals/qualify.md).
-import { readdir, readFile } from 'node:fs/promises'
+import { readFile } from 'node:fs/promises'
 import { availableParallelism, cpus } from 'node:os'
 import type { Static } from 'typebox'
 import { type Clock, sleep } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { currentBoot } from '../../common/os/boot.ts'
+import { readThreads } from '../../common/os/thread-times.ts'
 import type { PeerPaths } from '../../common/paths.ts'
 import type { Random } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -143,17 +144,4 @@ export async function readFlushes(node: string): Promise<CountersView['drives'][
   const text = await readFile(`/sys/block/${node}/stat`, 'utf8').catch(() => '')
   const [flushes = 0, flush_ms = 0] = text.trim().split(/\s+/).slice(15).map(Number)
   return { node, flushes, flush_ms }
-}
-
-/** Reads the times of each thread (Documentation/scheduler/sched-stats.rst). */
-async function readThreads(pid: number | null): Promise<CountersView['threads']> {
-  const ids = await readdir(`/proc/${pid}/task`).catch(() => [])
-  const threads = ids.map(async id => {
-    const read = (name: string) =>
-      readFile(`/proc/${pid}/task/${id}/${name}`, 'utf8').catch(() => '')
-    const [runNs = 0, waitNs = 0] = (await read('schedstat')).split(' ').map(Number)
-    const name = (await read('comm')).trim()
-    return { id: Number(id), name, run_us: runNs / 1000, wait_us: waitNs / 1000 }
-  })
-  return Promise.all(threads)
 }

@@ -5,6 +5,7 @@ import { formatIoLine, formatTop } from '../../../src/cli/format/stats.ts'
 import { formatCount, formatLatency } from '../../../src/common/text/figures.ts'
 import type { DiskCounters, VolumeCounters } from '../../../src/data/protocol.ts'
 import { activityBetween } from '../../../src/services/cluster/stats/activity.ts'
+import { limitingThread } from '../../../src/services/cluster/stats/limiting-thread.ts'
 import { statsView } from '../../../src/services/cluster/stats/stats-view.ts'
 
 const test = suite('stats')
@@ -21,6 +22,8 @@ function volume(name: string, fast: number, slow = 0, inFlight = 0): VolumeCount
     write: { bytes: (fast + slow) * 4096, total_us: fast * 800 + slow * 30_000, buckets },
     errors: slow,
     in_flight: inFlight,
+    io_thread: 2,
+    lanes: 0,
     stages: { ops: 0, throttled_us: 0, queued_us: 0, members_us: 0, awaited_us: {} },
   }
 }
@@ -106,6 +109,19 @@ test('the largest part of the latency in the interval is named', () => {
   assert.is(cause({ awaited_us: { 1: 9.01e6, 2: 9e4 } }), 'disk 2 on p2')
   assert.is(cause({ awaited_us: { 1: 9.05e6, 2: 5e4 } }), 'disks')
   assert.is(cause(earlier), '-')
+})
+
+test('only a thread that works for a volume is named as its limit', () => {
+  const limit = (thread: string, lanes = 0) => {
+    const reading = [{ ...volume('db', 5), lanes }]
+    const { peer, activity } = report('p1', reading, reading)
+    const saturated_threads = [{ thread, running: 0.9, waiting: 0 }]
+    return limitingThread('db', [3], [{ peer, activity: { ...activity, saturated_threads } }])
+      ?.thread
+  }
+  for (const own of ['io-2', 'link-2-0', 'store-d3', 'link-d3-1']) assert.is(limit(own), own)
+  for (const other of ['io-1', 'io-21', 'store-d31', 'meta']) assert.is(limit(other), undefined)
+  assert.is(limit('io-1', 2), 'io-1')
 })
 
 test('figures have three significant digits, also next to a change of unit', () => {

@@ -101,6 +101,11 @@ test('a drive is not blamed for the busy core of its peer', () => {
   assert.is(conclusionOf({ volume: slow }), 'the latency of each request.')
 })
 
+test('a thread that has a whole core is named', () => {
+  const busiest = { peer: 2, thread: 'store-d2', running: 0.95, waiting: 0 }
+  assert.is(conclusionOf({ volume: measured(100, { busiest }) }), 'the thread store-d2 on peer 2.')
+})
+
 test('a busy core is not blamed for small writes that fill a slow link', () => {
   const busiest = { peer: 1, thread: 'io', running: 0.1, waiting: 0.8 }
   const small = measured(231, { bytes_per_second: 231 * 4096, busiest })

@@ -1,6 +1,7 @@
 // Derives the I/O that one peer handled in an interval from two readings of its data process's
 // counters, which are also behind its metrics. The result is also the reply of the statistics
 // protocol (docs/internals/formats/gossip.md, section 6).
+import type { ThreadLoad } from '../../../common/os/thread-times.ts'
 import type {
   DiskCounters,
   IoCounters,
@@ -28,6 +29,9 @@ export interface VolumeActivity {
   in_flight: number
   /** The time that the requests spent in each stage of the volume's head. */
   stages: StageCounters
+  /** The index of its I/O thread, and its number of lanes. Release 2.0 sends neither. */
+  io_thread?: number
+  lanes?: number
 }
 
 /** The work of one store. The latencies are medians in microseconds, or 0 if unknown. */
@@ -46,6 +50,8 @@ export interface Activity {
   seconds: number
   volumes: VolumeActivity[]
   disks: DiskActivity[]
+  /** The threads of the data process that had no reserve. */
+  saturated_threads?: ThreadLoad[]
 }
 
 /**
@@ -81,6 +87,8 @@ function volumeActivity(before: VolumeCounters, after: VolumeCounters): VolumeAc
     errors: increase(before.errors, after.errors),
     in_flight: after.in_flight,
     stages: stagesBetween(before.stages, after.stages),
+    io_thread: after.io_thread,
+    lanes: after.lanes,
   }
 }
 

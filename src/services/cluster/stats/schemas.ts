@@ -18,6 +18,17 @@ export const DelaySchema = Model(
   { description: 'the mean latency by stage; only the peer that runs the head has it' },
 )
 
+/** The schema of `LimitingThread`. */
+export const LimitingThreadSchema = Type.Object(
+  {
+    peer: Type.String(),
+    thread: Type.String({ description: 'its name in `top -H`, such as `io-2` or `store-d5`' }),
+    running: Type.Number({ description: 'the share of the time in which it has run' }),
+    waiting: Type.Number({ description: 'the share in which it has waited for a core' }),
+  },
+  { description: 'the thread without reserve that limits a deep queue' },
+)
+
 const Microseconds = Nullable(Type.Integer({ description: 'microseconds' }))
 
 /** The schema of `Rate`. */

@@ -2,13 +2,14 @@
 // the end of the same interval, and keeps nothing between two requests.
 
 import type { Clock } from '../../../common/clock.ts'
+import { isSaturated, loadsBetween, type ThreadTimes } from '../../../common/os/thread-times.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import type { IoCounters } from '../../../data/protocol.ts'
-import { type ClusterState, type PeerRecord, peerName } from '../../../data/state.ts'
+import { type ClusterState, type PeerRecord, peerName, pgsOf } from '../../../data/state.ts'
 import { projectLookup } from '../../../state/documents/projects.ts'
 import { isTrusted } from '../../../state/grants.ts'
 import { findVolume } from '../../../state/lookups.ts'
 import { type Activity, activityBetween } from './activity.ts'
+import { deepQueueMin, type LimitingThread, limitingThread } from './limiting-thread.ts'
 import {
   onlyVolumes,
   type PeerReport,
@@ -30,6 +31,8 @@ const substituteMs = 200
 export interface StatsInit {
   clock: Clock
   selfId: () => number | null
+  /** Reads the times of the data process's threads. */
+  threads: () => Promise<ThreadTimes[]>
   /** Asks another peer to run `measureLocal`. Rejects if the peer does not reply in time. */
   measureRemote: (peer: number, windowMs: number) => Promise<unknown>
 }
@@ -62,12 +65,16 @@ export class Stats {
   }
 
   /**
-   * Measures one volume for `windowMs`, on the running peers that use it.
+   * Measures one volume for `windowMs`, on the running peers that use it. If its queue is deep and waits for
+   * the disk of another peer, that peer is measured briefly too.
    * @throws ShoalError `not_found`.
    */
-  async measureVolume(name: string, windowMs: number): Promise<VolumeIo> {
+  async measureVolume(
+    name: string,
+    windowMs: number,
+  ): Promise<VolumeIo & { thread: LimitingThread | null }> {
     const state = await this.#cluster.state()
-    const { attachments, head } = findVolume(state, name)
+    const { attachments, head, policy } = findVolume(state, name)
     const users = new Set([head.owner?.peer, ...attachments.map(one => one.peer)])
     const peers = state.peers.filter(peer => users.has(peer.id) && isTrusted(peer))
     const down = peers.filter(peer => peer.state === 'down')
@@ -76,7 +83,14 @@ export class Stats {
       windowMs,
     )
     const missing = down.map(peer => ({ peer: peer.name, activity: null }))
-    return volumeIo(name, [...reports, ...missing], diskOwners(state))
+    const io = volumeIo(name, [...reports, ...missing], diskOwners(state))
+    if (io.in_flight < deepQueueMin) return { ...io, thread: null }
+    const awaited = state.peers.filter(
+      one => one.name === io.delay?.disk?.peer && !users.has(one.id),
+    )
+    const all = [...reports, ...(await this.#collect(awaited, substituteMs))]
+    const disks = new Set(pgsOf(state, policy).flatMap(pg => pg.in_sync))
+    return { ...io, thread: limitingThread(name, [...disks], all) }
   }
 
   #collect(peers: readonly PeerRecord[], windowMs: number): Promise<PeerReport[]> {
@@ -104,17 +118,22 @@ export class Stats {
     const first = await this.#read()
     await new Promise<void>(resolve => this.#init.clock.after(waitMs, resolve))
     const second = await this.#read()
-    return activityBetween(first.counters, second.counters, (second.atMs - first.atMs) / 1000)
+    const ms = second.atMs - first.atMs
+    const saturated_threads = loadsBetween(first.threads, second.threads, ms * 1000).filter(
+      isSaturated,
+    )
+    return { ...activityBetween(first.counters, second.counters, ms / 1000), saturated_threads }
   }
 
   /**
    * Reads this peer's I/O counters with the current time. It takes the time first, because the
    * volumes are read before the stores, which can be slow.
    */
-  async #read(): Promise<{ counters: IoCounters; atMs: number }> {
+  async #read() {
     const atMs = this.#init.clock.monotonicMs()
-    const counters = await this.#cluster.data.request('counters.get', {})
-    return { counters, atMs }
+    const reading = this.#cluster.data.request('counters.get', {})
+    const [counters, threads] = await Promise.all([reading, this.#init.threads()])
+    return { counters, threads, atMs }
   }
 }
 

@@ -29,6 +29,10 @@ pub struct VolumeCounters {
     pub errors: u64,
     /// The operations that are in flight now, including those that wait at a limit.
     pub in_flight: u64,
+    /// The index of the volume's I/O thread.
+    pub io_thread: u32,
+    /// The number of its lanes, which is 0 unless it is divided.
+    pub lanes: u8,
     /// The time that the requests have spent in each stage of the head. It stays 0 on a peer that
     /// only forwards a shared volume.
     pub stages: StageCounters,

@@ -11,9 +11,9 @@ use super::voters::successor;
 use crate::log_store::LogStore;
 use crate::raft::{Fatal, RaftNode};
 use crate::ranking::zone_of;
-use crate::service::Output;
 use crate::service::context::Context;
 use crate::service::leases::SessionTable;
+use crate::service::{Output, ServiceMessage};
 
 /// The interval at which a report is repeated, and at which the leader asks for one.
 pub const REPEAT_MS: u64 = 300;
@@ -91,7 +91,7 @@ impl LinkReporter {
     }
 
     /// Returns the report for the leader, if one is due.
-    pub fn take_due<S: LogStore>(&mut self, cx: &Context<S>) -> Option<LinkReport> {
+    pub fn take_due<S: LogStore>(&mut self, cx: &Context<S>) -> Option<ServiceMessage> {
         let state = cx.state()?;
         let is_repeated = self.report != LinkReport::default() && cx.now_ms() >= self.repeat_at_ms;
         if !self.is_urgent && !is_repeated {
@@ -102,7 +102,7 @@ impl LinkReporter {
         report.unreachable.retain(|peer| is_of_interest(state, *peer));
         self.repeat_at_ms = cx.now_ms() + REPEAT_MS;
         let is_urgent = std::mem::take(&mut self.is_urgent);
-        (is_urgent || report != LinkReport::default()).then_some(report)
+        (is_urgent || report != LinkReport::default()).then_some(ServiceMessage::Links { report })
     }
 
     /// Passes the leadership on if this leader is on the side of a failed link that was excluded.

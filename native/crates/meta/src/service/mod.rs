@@ -200,10 +200,9 @@ impl<S: LogStore> MetaService<S> {
         self.reads.tick(&mut self.cx)?;
         self.lead(Leadership::tick_lease_bound)?;
         self.drive_sessions()?;
-        self.send_link_report()?;
-        for report in self.disk_reports.take_unsent(&self.cx) {
-            self.send_to_leader(report)?;
-        }
+        let links = self.link_reporter.take_due(&self.cx);
+        let disks = self.disk_reports.take_unsent(&self.cx);
+        self.send_to_leader(links.into_iter().chain(disks))?;
         self.lead(Leadership::tick_members)?;
         self.watchdog.tick(&mut self.cx, &self.leadership.sessions)?;
         self.link_reporter.hand_over_if_excluded(&mut self.cx, &self.leadership.sessions)?;
@@ -355,7 +354,7 @@ impl<S: LogStore> MetaService<S> {
             self.poll_if_needed();
         }
         self.disk_reports.record(&self.cx, disk, kind);
-        self.send_to_leader(ServiceMessage::Report { disk, kind })?;
+        self.send_to_leader([ServiceMessage::Report { disk, kind }])?;
         self.settle()
     }
 
@@ -366,7 +365,8 @@ impl<S: LogStore> MetaService<S> {
         if !self.link_reporter.set(report) {
             return Ok(());
         }
-        self.send_link_report()?;
+        let report = self.link_reporter.take_due(&self.cx);
+        self.send_to_leader(report)?;
         self.settle()
     }
 
@@ -474,7 +474,8 @@ impl<S: LogStore> MetaService<S> {
             M::Links { report } => self.leadership.eviction.record_links(from, report, cx.now_ms()),
             M::LinksWanted {} => {
                 self.link_reporter.request(cx, from);
-                self.send_link_report()?;
+                let report = self.link_reporter.take_due(&self.cx);
+                self.send_to_leader(report)?;
             }
             M::Blamed { disk } => cx.outbox.push(Output::Blamed { disk }),
             M::Follow { request } => self.on_follow(from, request),
@@ -505,17 +506,17 @@ impl<S: LogStore> MetaService<S> {
         Ok(())
     }
 
-    fn send_link_report(&mut self) -> Result<(), Fatal> {
-        let Some(report) = self.link_reporter.take_due(&self.cx) else { return Ok(()) };
-        self.send_to_leader(ServiceMessage::Links { report })
-    }
-
-    /// Sends a message to the presumed leader, which may be this peer. Without one, it is dropped.
-    fn send_to_leader(&mut self, message: ServiceMessage) -> Result<(), Fatal> {
-        match self.leader() {
-            Some(leader) if leader == self.peer() => self.handle(leader, message)?,
-            Some(leader) => self.cx.send(leader, message),
-            None => {}
+    /// Sends messages to the presumed leader, which may be this peer. Without one, they are dropped.
+    fn send_to_leader(
+        &mut self,
+        messages: impl IntoIterator<Item = ServiceMessage>,
+    ) -> Result<(), Fatal> {
+        for message in messages {
+            match self.leader() {
+                Some(leader) if leader == self.peer() => self.handle(leader, message)?,
+                Some(leader) => self.cx.send(leader, message),
+                None => {}
+            }
         }
         Ok(())
     }

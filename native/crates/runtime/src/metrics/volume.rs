@@ -45,7 +45,13 @@ impl VolumeMetrics {
     }
 
     /// Returns the current counts. `in_flight` comes from the volume's I/O thread.
-    pub fn counters(&self, name: &str, in_flight: u64) -> VolumeCounters {
+    pub fn counters(
+        &self,
+        name: &str,
+        in_flight: u64,
+        io_thread: u32,
+        lanes: u8,
+    ) -> VolumeCounters {
         let of_kind = |kind: OpKind| OpCounters {
             bytes: self.bytes[kind as usize].load(Ordering::Relaxed),
             total_us: self.latency[kind as usize].sum_us(),
@@ -57,6 +63,8 @@ impl VolumeMetrics {
             write: of_kind(OpKind::Write),
             errors: self.errors.iter().map(|count| count.load(Ordering::Relaxed)).sum(),
             in_flight,
+            io_thread,
+            lanes,
             stages: self.stages.counters(),
         }
     }

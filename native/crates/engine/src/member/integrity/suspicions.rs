@@ -63,7 +63,8 @@ impl Suspicions {
     pub fn on_split(&mut self, mapping: PgMapping, volumes: &Volumes) {
         for (mut suspicion, wait) in std::mem::take(&mut self.open) {
             let at = &mut suspicion.at;
-            if let Some(volume) = volumes.owner(at.layer).filter(|_| at.pg.policy == mapping.policy)
+            if at.pg.policy == mapping.policy
+                && let Some(volume) = volumes.owner(at.layer)
             {
                 at.pg = mapping.pg_of(volume, at.block);
             }

@@ -272,7 +272,13 @@ impl<'a> Reporter<'a> {
         let volumes = self.heads.reports().into_iter().filter_map(|(volume, report)| {
             let entry = self.heads.get(volume)?;
             let in_flight = u64::from(ops_pending(&report.status));
-            Some(self.heads.metrics(entry)?.counters(&entry.name, in_flight))
+            let thread = self.context.io_thread_of(volume) as u32;
+            Some(self.heads.metrics(entry)?.counters(
+                &entry.name,
+                in_flight,
+                thread,
+                report.status.lanes,
+            ))
         });
         let reports = self.query_stores(&[]);
         let disks = reports.iter().map(|(disk, report)| disk_counters(*disk, report));

@@ -194,7 +194,8 @@ impl Policy {
         let may_grow = window.is_saturated() && has_all_asked && self.rest_windows == 0;
         let needs_change = may_grow || window.delays_light_volume() || window.has_needless_lanes();
         if !is_deep(window.depth) || !needs_change {
-            (self.busy_windows, self.busy_rates) = (0, 0);
+            self.busy_windows = 0;
+            self.busy_rates = 0;
             return None;
         }
         self.busy_windows += 1;

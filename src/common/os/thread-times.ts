@@ -1,0 +1,54 @@
+// Reads how long each thread of a process has run, and has waited for a core.
+import { readdir, readFile } from 'node:fs/promises'
+
+/** A thread that runs or is ready to run for this share of the time has no reserve. */
+const busyShare = 0.85
+
+/** The times of one thread since its start, in microseconds. */
+export interface ThreadTimes {
+  id: number
+  name: string
+  run_us: number
+  wait_us: number
+}
+
+/** The shares of an interval in which a thread has run, and in which it has waited for a core. */
+export interface ThreadLoad {
+  thread: string
+  running: number
+  waiting: number
+}
+
+/** Reads the times of each thread (Documentation/scheduler/sched-stats.rst). */
+export async function readThreads(pid: number | null): Promise<ThreadTimes[]> {
+  const ids = pid === null ? [] : await readdir(`/proc/${pid}/task`).catch(() => [])
+  const threads = ids.map(async id => {
+    const read = (name: string) =>
+      readFile(`/proc/${pid}/task/${id}/${name}`, 'utf8').catch(() => '')
+    const [runNs = 0, waitNs = 0] = (await read('schedstat')).split(' ').map(Number)
+    const name = (await read('comm')).trim()
+    return { id: Number(id), name, run_us: runNs / 1000, wait_us: waitNs / 1000 }
+  })
+  return Promise.all(threads)
+}
+
+/** Returns the load of each thread that is in both readings, which span at least `elapsedUs`. */
+export function loadsBetween(
+  before: readonly ThreadTimes[],
+  after: readonly ThreadTimes[],
+  elapsedUs: number,
+): ThreadLoad[] {
+  return after.flatMap(({ id, name, run_us, wait_us }) => {
+    const earlier = before.find(one => one.id === id)
+    if (!earlier) return []
+    const running = run_us - earlier.run_us
+    const waiting = wait_us - earlier.wait_us
+    const span = Math.max(elapsedUs, running + waiting)
+    return [{ thread: name, running: running / span, waiting: waiting / span }]
+  })
+}
+
+/** Returns whether a thread has no reserve. */
+export function isSaturated({ running, waiting }: ThreadLoad): boolean {
+  return running + waiting >= busyShare
+}
