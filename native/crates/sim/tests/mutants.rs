@@ -208,7 +208,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::WithdrawalWithoutFence, "shared,restricted", 0),
     (Mutant::ReadOnlyGrantWrites, "shared,restricted", 0),
     // These need rarer combinations, such as a lost PG or an adopted disk.
-    (Mutant::AdoptedDiskKept, "plain,lifecycle,passing-faults,audits,read-leases", 1),
+    (Mutant::AdoptedDiskKept, "plain,lifecycle,passing-faults,audits,read-leases", 4),
     (Mutant::FormerOwnerTrusted, "plain,lifecycle,passing-faults,audits,read-leases", 1),
     (Mutant::NewLogBelowOld, "plain,lifecycle,passing-faults,audits,read-leases", 141),
     (Mutant::LostRangeReadsZeros, "erasure,liveness,block-status", 12),
