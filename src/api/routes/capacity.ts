@@ -44,7 +44,7 @@ export const capacityRoutes = {
       reply: CapacitySchema,
     },
     async ({ services, caller }) => ({
-      ...(await services.capacity.show()),
+      ...(await services.capacity.show(caller.prefix)),
       projects: await services.projects.list(caller.prefix),
     }),
   ),

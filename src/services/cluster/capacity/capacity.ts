@@ -59,9 +59,10 @@ export class Capacity {
     this.#sources = sources
   }
 
-  async show(): Promise<CapacityReport> {
+  /** Returns the report. With a `prefix`, the recycle bin has only the volumes named like that. */
+  async show(prefix: string | null = null): Promise<CapacityReport> {
     const state = await this.#cluster.state()
-    const bin = state.volumes.filter(isRecycled)
+    const bin = state.volumes.filter(one => isRecycled(one) && one.name.startsWith(prefix ?? ''))
     const [report, usage] = await Promise.all([
       this.#report(state),
       this.#sources.usage(state, bin),

@@ -5,8 +5,10 @@ import {
   type ClusterState,
   isActive,
   isAttached,
+  isIntact,
   isRecycled,
   type PeerRecord,
+  type VolumeRecord,
 } from '../../../data/state.ts'
 import type { Project } from '../../../state/documents/projects.ts'
 import {
@@ -31,6 +33,21 @@ export function hasGrant({ grants }: Pick<PeerRecord, 'grants'>, { prefix }: Pro
 export function servicesOf(state: ClusterState, project: Project): Service[] {
   const ids = new Set(volumesOfProject(state, project).map(one => one.id))
   return allServices(state).filter(one => volumesOf(one).some(id => ids.has(id)))
+}
+
+/** Returns the other volumes that keep the data of `sources` on the disks, even after a purge of those. */
+export function dependentClones(
+  state: ClusterState,
+  sources: readonly VolumeRecord[],
+): VolumeRecord[] {
+  const ids = new Set(sources.map(one => one.id))
+  const byId = new Map(state.volumes.map(one => [one.id, one]))
+  const depends = ({ parent }: VolumeRecord): boolean => {
+    const source = parent && byId.get(parent.volume)
+    // A purged clone cannot be flattened, so its own clones take its place.
+    return source ? ids.has(source.id) || (!isIntact(source) && depends(source)) : false
+  }
+  return state.volumes.filter(one => isIntact(one) && !ids.has(one.id) && depends(one))
 }
 
 /** Returns what belongs to a project. `groups` may sign in to it. */

@@ -3,8 +3,15 @@
 import { ShoalError } from '../../../common/errors.ts'
 import type { DocumentWrite } from '../../../data/command.ts'
 import { Collection } from '../../../data/documents.ts'
-import { type ClusterState, hasData } from '../../../data/state.ts'
+import {
+  type ClusterState,
+  hasData,
+  isActive,
+  isIntact,
+  type VolumeRecord,
+} from '../../../data/state.ts'
 import type { Project } from '../../../state/documents/projects.ts'
+import { dependentClones } from './contents.ts'
 
 /** Returns the groups of the identity provider that may sign in to the project of a name. */
 export type GroupsOf = (project: string) => string[]
@@ -52,7 +59,7 @@ export function admitSuccessor(
 ): DocumentWrite[] {
   return [...leftovers.all(state)].flatMap(([key, former]) => {
     const inherited = inheritedBy(state, successor, former, groupsOf)
-    if (inherited.length > 0 && !adopts) throw inheritanceError(successor, former, inherited)
+    if (inherited.length > 0 && !adopts) throw inheritanceError(state, successor, former, inherited)
     const isSettled = inheritedBy(state, former, former, groupsOf).length === inherited.length
     return isSettled ? [leftovers.write(state, key, undefined)] : []
   })
@@ -71,10 +78,7 @@ function inheritedBy(
 ): string[] {
   const isShared = (name: string) =>
     name.startsWith(successor.prefix) && name.startsWith(former.prefix)
-  const mayShare = isShared(successor.prefix) || isShared(former.prefix)
-  const volumes = (mayShare ? state.volumes : []).filter(
-    one => isShared(one.name) && one.id <= former.last_volume && hasData(one),
-  )
+  const volumes = inheritedVolumes(state, successor, former)
   const hosts = former.hosts.filter(
     name => isShared(name) && state.iscsi.hosts.some(one => one.name === name),
   )
@@ -86,10 +90,34 @@ function inheritedBy(
   ]
 }
 
-function inheritanceError({ prefix }: Identity, former: Leftovers, inherited: string[]) {
+function inheritedVolumes(
+  state: ClusterState,
+  { prefix }: Identity,
+  former: Leftovers,
+): VolumeRecord[] {
+  const isShared = (name: string) => name.startsWith(prefix) && name.startsWith(former.prefix)
+  if (!isShared(prefix) && !isShared(former.prefix)) return []
+  return state.volumes.filter(
+    one => isShared(one.name) && one.id <= former.last_volume && hasData(one),
+  )
+}
+
+function inheritanceError(
+  state: ClusterState,
+  successor: Identity,
+  former: Leftovers,
+  inherited: string[],
+) {
+  const { prefix } = successor
+  // A purged volume cannot be removed again. It ends when no clone reads it any more.
+  const purged = inheritedVolumes(state, successor, former).filter(one => !isIntact(one))
+  const [clone] = dependentClones(state, purged)
+  const remedy = clone
+    ? `release the data that a clone still reads (shoal volume ${isActive(clone) ? 'flatten' : 'purge'} ${clone.name})`
+    : 'remove those'
   const more = inherited.length > 3 ? `, and ${inherited.length - 3} more` : ''
   return new ShoalError('conflict', `the deleted project ${former.name} has left objects behind`, {
     why: `a new user of the prefix ${prefix} would get ${inherited.slice(0, 3).join(', ')}${more}`,
-    next: `remove those, or choose another name and prefix; to hand them over: shoal project create NAME --prefix ${prefix} --adopt`,
+    next: `${remedy}, or choose another name and prefix; to hand them over: shoal project create NAME --prefix ${prefix} --adopt`,
   })
 }

@@ -12,7 +12,7 @@ import { isWorkload, serviceCommand, serviceTitle } from '../../../state/exports
 import { isShare } from '../../../state/exports/workloads.ts'
 import { isLocked } from '../../../state/locks.ts'
 import { formerNamesOf } from '../../../state/schedules/obligations.ts'
-import { contentsOf, hasGrant, servicesOf } from './contents.ts'
+import { contentsOf, dependentClones, hasGrant, servicesOf } from './contents.ts'
 import { volumesOfProject } from './records.ts'
 import type { ProjectRemoval } from './removal-task.ts'
 
@@ -145,6 +145,10 @@ function effectsOf(state: ClusterState, project: Project, withBackups: boolean):
       ...contents.volumes,
       ...contents.deleted_volumes,
     ]),
+    ...listed(
+      'keep the data that clones outside the project read, until they are flattened or purged:',
+      dependentClones(state, volumesOfProject(state, project)).map(one => one.name),
+    ),
     ...listed('revoke the tokens', contents.tokens),
     ...listed('withdraw the grants of', contents.clients),
     ...listed('remove the schedules', contents.schedules),
