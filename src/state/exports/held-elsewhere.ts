@@ -9,7 +9,7 @@ import { exportsOfVolume } from '../lookups.ts'
 import { snapshotWith, volumeById } from '../sites.ts'
 import { targetOf } from './iscsi.ts'
 import { serviceCommand, serviceOf, serviceTitle } from './services.ts'
-import { isTransferExport, transferAdvice } from './transfer-exports.ts'
+import { importAdvice, isTransferExport, transferAdvice } from './transfer-exports.ts'
 import { workloadOf } from './workloads.ts'
 
 /**
@@ -120,9 +120,12 @@ function findHolder(state: ClusterState, volume: VolumeRecord, peer?: number): H
     : { holder, isDown, how: 'attached', release: `shoal detach ${name}` }
 }
 
-/** Returns how to end the transfer that holds a volume. That may be a backup, if the volume is a reader. */
-function endTransferAdvice(state: ClusterState, { parent, reader }: VolumeRecord): string {
-  if (reader === null || !parent) return transferAdvice
+/** Returns how to end the transfer that holds a volume. It may belong to a restore, an import or a backup. */
+function endTransferAdvice(state: ClusterState, held: VolumeRecord): string {
+  const { id, name, parent, reader } = held
+  if (state.sites.restores.some(one => one.volume === id && !one.is_done))
+    return `wait for the restore, or abandon it: shoal backup cancel ${name}`
+  if (reader === null || !parent) return importAdvice(held) ?? transferAdvice
   for (const { volume, current } of state.sites.backups) {
     if (volume !== parent.volume || !current) continue
     const origin = volumeById(state, volume)

@@ -3,6 +3,8 @@
 // them distinct from the operator's exports and lets a restarted peer undo a receive.
 
 import { ShoalError } from '../../common/errors.ts'
+import { importLabel } from '../../common/labels.ts'
+import { isUnfinishedImport } from '../../common/unfinished-imports.ts'
 import { rejectionError } from '../../data/cluster-port.ts'
 import {
   type ClusterState,
@@ -14,6 +16,13 @@ import { exportsOfVolume } from '../lookups.ts'
 
 /** The advice on how the operator ends the temporary export of a transfer. */
 export const transferAdvice = 'wait for the running send, receive or diff to end, or interrupt it'
+
+/** Returns how to end the import or the stream that is filling a new volume, if one is. */
+export function importAdvice(volume: VolumeRecord): string | undefined {
+  if (!isUnfinishedImport(volume)) return undefined
+  const cancel = `shoal task cancel import-${volume.labels[importLabel]}`
+  return `wait until it is filled, or interrupt the command that fills it; for a URL or an upload: ${cancel}`
+}
 
 /** Returns the ID of the transfer that owns an export, or null if the operator owns it. */
 export function transferOf({ owner }: ExportRecord): string | null {
@@ -32,13 +41,16 @@ export function isTransferExport({ owner }: ExportRecord): boolean {
  */
 export function refuseIfReceiving(state: ClusterState, volume: Pick<VolumeRecord, 'id'>): void {
   const found = exportsOfVolume(state, volume.id).find(isTransferExport)
-  const name = found && state.volumes.find(one => one.id === volume.id)?.name
-  if (!found || !name) return
+  const record = found && state.volumes.find(one => one.id === volume.id)
+  if (!found || !record) return
+  const { name } = record
   if (state.peers.some(peer => peer.id === found.peer && peer.state === 'down')) return
   refuseIfReserved(state, volume.id, name)
   const holder = peerName(state, found.peer)
-  throw new ShoalError('busy', `${name} is receiving a snapshot on ${holder}`, {
-    next: 'wait until that command has ended, or interrupt it',
+  const advice = importAdvice(record)
+  const content = advice ? 'its content' : 'a snapshot'
+  throw new ShoalError('busy', `${name} is receiving ${content} on ${holder}`, {
+    next: advice ?? 'wait until that command has ended, or interrupt it',
     data: { holder },
   })
 }
