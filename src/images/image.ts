@@ -161,7 +161,7 @@ function refusePartialSector({ path, format, size }: Layer): void {
   if (format !== 'raw' || size % sectorBytes === 0) return
   throw new ShoalError('bad_request', `${redact(path)} is truncated, or is no disk image`, {
     why: `it has no known format, and its ${size} bytes are no whole number of sectors`,
-    next: 'copy or download it again, or unpack it; to import these bytes as they are, add --format raw',
+    next: 'copy or download it again, or unpack it; if it is a raw disk, add --format raw',
   })
 }
 
@@ -176,7 +176,7 @@ async function refuseUnknown({ path, format }: Layer, options: ImageOptions): Pr
   if (blkidFoundStatuses.includes(status!)) return
   throw new ShoalError('bad_request', `${path} does not look like a disk image`, {
     why: errors || 'it has no known format, and holds neither a partition table nor a file system',
-    next: 'if it is a backup, export its disks with the program that wrote it; to import these bytes as they are, add --format raw',
+    next: 'if it is a backup, export its disks with the program that wrote it; if it is a raw disk, add --format raw',
   })
 }
 

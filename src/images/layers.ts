@@ -142,7 +142,7 @@ export async function detectFormat(path: string): Promise<string> {
   if (!isTooShort && !namedAsImage.test(path)) return format
   throw new ShoalError('bad_request', `${path} is truncated, or is no disk image`, {
     why: isTooShort ? 'it is shorter than one sector' : `it is no ${extname(path)} file`,
-    next: 'copy or download it again; to import these bytes as they are, add --format raw',
+    next: 'copy or download it again; if it is a raw disk, add --format raw',
   })
 }
 

@@ -12,7 +12,7 @@ import { native } from '../native.ts'
 import { type Image, inspectImage } from './image.ts'
 import { start } from './programs.ts'
 import type { ReaderOrder, ReaderReport } from './reader.ts'
-import { isUrl, parseChecksum, Staging } from './staging.ts'
+import { isUrl, parseChecksum, Staging, withTitles } from './staging.ts'
 
 const serverStartMs = 60_000
 /** The reader's directory, by a path that works even if its user may not search the parents. */
@@ -22,10 +22,13 @@ function send(report: ReaderReport): void {
   process.stdout.write(`${JSON.stringify(report)}\n`)
 }
 
-function sendError(thrown: unknown, dir: string): void {
-  const withRealPath = (_: string, value: unknown) =>
-    typeof value === 'string' ? value.replaceAll(ownDir, () => dir) : value
-  send({ error: JSON.parse(JSON.stringify(toProblem(toShoalError(thrown)), withRealPath)) })
+function sendError(thrown: unknown, { source, dir }: ReaderOrder): void {
+  // An upload keeps its bare name, because its client does not know where it is stored.
+  const titles = new Map([
+    [join(ownDir, source), source],
+    [ownDir, dir],
+  ])
+  send({ error: toProblem(withTitles(toShoalError(thrown), titles)) })
 }
 
 function dropPrivileges(user: number): void {
@@ -60,7 +63,9 @@ async function read(order: ReaderOrder): Promise<void> {
   const path = await staging.prepare(checksum, order.format === 'raw')
   const { format, isForced } = order
   const { extents } = staging
-  const image = await inspectImage(path, { format, isForced, extents, isPrivate: true })
+  const image = await inspectImage(path, { format, isForced, extents, isPrivate: true }).catch(
+    thrown => Promise.reject(staging.explain(toShoalError(thrown))),
+  )
   await serve(image, join(ownDir, order.socket))
   const omissions = [...staging.omissions, ...image.omissions]
   send({ image: { format: image.format, size: image.size, table: image.table, omissions } })
@@ -70,6 +75,6 @@ async function read(order: ReaderOrder): Promise<void> {
 createInterface({ input: process.stdin })
   .once('line', line => {
     const order: ReaderOrder = JSON.parse(line)
-    read(order).catch(thrown => sendError(thrown, order.dir))
+    read(order).catch(thrown => sendError(thrown, order))
   })
   .once('close', () => process.exit())

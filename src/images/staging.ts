@@ -13,7 +13,7 @@ import { formatSize } from '../common/units.ts'
 import { native } from '../native.ts'
 import { Archive, type ArchivedFile, damagedError, unpackError } from './archive.ts'
 import { containerOfFile } from './image.ts'
-import { isAddress, readAt, redact } from './layers.ts'
+import { isAddress, readAt, redact, sectorBytes } from './layers.ts'
 import { type Exit, type Program, run, start } from './programs.ts'
 import type { ProgressSink } from './progress.ts'
 import { refuseUnprotected } from './protected-storage.ts'
@@ -37,6 +37,11 @@ const packingsMax = 3
 const descriptorBytes = 2 ** 21
 /** The exit status of curl if a server ignores the range with which a download continues. */
 const noRangesStatus = 33
+/** The exit status of curl if it has received only a part of the file. */
+const partialFileStatus = 18
+/** The pauses between the attempts of a download whose server is unavailable. */
+const pausesMs = [500, 1000, 2000, 4000, 8000, 16_000]
+const packedName = /\.(t?gz|t?xz|t?zst|t?bz2?|zip|tar|ova)$/i
 
 /** Returns whether `source` must be downloaded. */
 export function isUrl(source: string): boolean {
@@ -52,20 +57,30 @@ export function checkUrl(source: string): void {
 }
 
 /**
- * Checks a temporary file that is growing, and has `size` bytes.
+ * Checks a temporary file that has `size` bytes, and is known to grow by `bytesDue` more.
  * @throws ShoalError `no_space` if its file system is nearly full; `too_large` beyond `bytesMax`.
  */
-export async function refuseOverfull(path: string, size: number, bytesMax: number | null = null) {
-  if (size > (bytesMax ?? Infinity)) {
+export async function refuseOverfull(
+  path: string,
+  size: number,
+  bytesMax: number | null = null,
+  bytesDue = 0,
+): Promise<void> {
+  if (size + bytesDue > (bytesMax ?? Infinity)) {
     throw new ShoalError('too_large', `the image is larger than ${formatSize(bytesMax!)}`, {
       why: 'that is the limit on the size of all volumes of the project',
     })
   }
   const { bavail, bsize } = await statfs(dirname(path))
-  if (bavail * bsize >= reserveBytes) return
-  throw new ShoalError('no_space', `the file system of ${dirname(path)} is nearly full`, {
-    next: 'name a directory with room for the image in TMPDIR, and run the command again',
-  })
+  if (bavail * bsize >= reserveBytes + bytesDue) return
+  throw new ShoalError(
+    'no_space',
+    `the file system of ${dirname(path)} has no room for the image`,
+    {
+      why: bytesDue > 0 ? `the download has ${formatSize(size + bytesDue)}` : 'it is nearly full',
+      next: 'name a directory with room for the image in TMPDIR, and run the command again',
+    },
+  )
 }
 
 /** The expected digest of a file, and the program that computes it. */
@@ -105,6 +120,10 @@ export class Staging {
   /** The locked directory, once it exists. */
   #lock: number | undefined
   #keepsDownload = false
+  /** The name that messages give to each temporary file, by its path. */
+  readonly #titles = new Map<string, string>()
+  /** The head of the last HTTP response, or an empty string if the last request got none. */
+  #response = ''
 
   constructor(volume: string, source: string, options: StagingOptions) {
     const key = hash('sha256', `${volume} ${redact(source)}`).slice(0, 16)
@@ -116,7 +135,7 @@ export class Staging {
 
   /**
    * Returns the path or the address of the image. `checksum` applies to the file before it is unpacked.
-   * With `isRaw`, nothing is unpacked.
+   * With `isRaw`, a file is unpacked only if it cannot be the disk itself.
    * @throws ShoalError `bad_request` for a file that is damaged or holds several disks; `io` if the
    *   download fails; `no_space`; `busy` if the same import is running; `refused` if confidential
    *   files have no place.
@@ -129,13 +148,20 @@ export class Staging {
     await refusePipe(this.#source)
     let path = isUrl(this.#source) ? await this.#download() : this.#source
     if (checksum) await this.#verify(resolve(path), checksum)
-    for (let level = 1; level <= packingsMax && !isRaw; level++) {
+    for (let level = 1; level <= packingsMax; level++) {
+      if (isRaw && (await mayBeRawDisk(path))) break
       const unpacked = await this.#unpack(resolve(path), level)
       if (unpacked === null) break
       if (level > 1) await rm(path)
       path = unpacked
+      this.#titles.set(path, `the image in ${redact(this.#source)}`)
     }
     return path
+  }
+
+  /** Rewrites an error so that it names the source instead of a temporary file. */
+  explain(error: ShoalError): ShoalError {
+    return withTitles(error, this.#titles)
   }
 
   /** Keeps the download for the next attempt, after a failure that the file has not caused. */
@@ -173,21 +199,38 @@ export class Staging {
     if (this.#options.isConfidential) await refuseUnprotected(dirname(this.#dir))
   }
 
-  /** Downloads the source. A transfer that breaks is continued for as long as each attempt gets further. */
+  /**
+   * Downloads the source. A transfer that breaks is continued for as long as each attempt gets further. A
+   * server that is unavailable gets some time to return.
+   */
   async #download(): Promise<string> {
     checkUrl(this.#source)
     await this.#open()
     // The file keeps its name, which is a hint at its format.
     const name = `file-${basename(new URL(this.#source).pathname).slice(-200)}`
     const path = join(this.#dir, 'download', name)
+    this.#titles.set(path, redact(this.#source))
+    let furthest = await sizeOf(path)
+    let pauses = [...pausesMs]
     for (;;) {
-      const before = await sizeOf(path)
       try {
         return await this.#fetch(path)
       } catch (thrown) {
-        if (toShoalError(thrown).code !== 'io' || (await sizeOf(path)) <= before) throw thrown
+        if (toShoalError(thrown).code !== 'io') throw thrown
+        const size = await sizeOf(path)
+        if (size > furthest) {
+          furthest = size
+          pauses = [...pausesMs]
+        } else if (pauses.length > 0 && this.#isUnavailable(furthest)) await sleep(pauses.shift()!)
+        else throw thrown
       }
     }
+  }
+
+  /** Returns whether the last failure may pass. A server that has never answered is more likely a typo. */
+  #isUnavailable(bytesReceived: number): boolean {
+    if (/^HTTP\S+ (408|429|50[0234])/.test(this.#response)) return true
+    return bytesReceived > 0 && !/^HTTP\S+ [24]/.test(this.#response)
   }
 
   /** Fetches the file `path`, or the rest of it if the server still has the same version. */
@@ -203,8 +246,10 @@ export class Staging {
       const exit = await this.#curl(path, latest, '--continue-at', '-')
       const isSame = (await versionIn(latest)) === version
       if (exit.status === 0 && isSame) return path
-      const hasShrunk = /^HTTP\S+ 416/.test(await lastResponseIn(latest))
-      const mustRestart = exit.status === 0 || exit.status === noRangesStatus || hasShrunk
+      const hasShrunk = /^HTTP\S+ 416/.test(this.#response)
+      // Even a transfer that has broken may have appended bytes of another version.
+      const hasChanged = !isSame && /^HTTP\S+ 2/.test(this.#response)
+      const mustRestart = hasChanged || exit.status === noRangesStatus || hasShrunk
       if (!mustRestart) throw this.#downloadError(exit)
     }
     await rm(dir, { recursive: true, force: true })
@@ -231,7 +276,16 @@ export class Staging {
     const line = option('url', this.#source) + (proxy ? option('proxy', proxy) : '')
     // If curl has exited before it reads this, its exit status reports the cause.
     curl.child.stdin!.on('error', () => undefined).end(line)
-    return this.#watch('download', curl, path, () => lengthIn(headers))
+    const exit = await this.#watch('download', curl, path, () => lengthIn(headers))
+    this.#response = await lastResponseIn(headers)
+    // curl is content with any part of the file that the server has announced as a range.
+    const [size, length] = [await sizeOf(path), await lengthIn(headers)]
+    if (exit.status !== 0 || size >= (length ?? 0)) return exit
+    return {
+      ...exit,
+      status: partialFileStatus,
+      errors: `the server sent ${size} of ${length} bytes`,
+    }
   }
 
   #downloadError({ errors }: Exit): ShoalError {
@@ -258,7 +312,8 @@ export class Staging {
     if (archive) return this.#extractDisk(archive, dir)
     const flags = decompressFlags[container]
     if (!flags) return null
-    const unpacked = join(dir, basename(path).replace(/(?<=.)\.\w+$/, ''))
+    const name = basename(path).replace(/\.t(?=(gz|xz|zst|bz2?)$)/i, '.tar.')
+    const unpacked = join(dir, name.replace(/(?<=.)\.\w+$/, ''))
     // The programs refuse a symbolic link.
     const file = (await lstat(path)).isSymbolicLink() ? await realpath(path) : path
     await this.#append([container, ...flags, file], unpacked)
@@ -315,18 +370,40 @@ export class Staging {
       const timer = new AbortController()
       const exit = await Promise.race([program.exit, sleep(pollMs, timer.signal)])
       timer.abort()
+      const length = await total()
       const size = await sizeOf(path)
       if (exit?.status === 0) bar?.update(size, size)
       else {
-        await refuseOverfull(path, size, this.#options.bytesMax).catch(thrown => {
+        const bytesDue = Math.max(0, (length ?? 0) - size)
+        await refuseOverfull(path, size, this.#options.bytesMax, bytesDue).catch(thrown => {
           program.child.kill()
           throw thrown
         })
       }
       if (exit) return exit
-      bar?.update(size, await total())
+      bar?.update(size, length)
     }
   }
+}
+
+/** Returns a copy of `error` in which each path in `titles` is replaced by its title. */
+export function withTitles(error: ShoalError, titles: Iterable<[string, string]>): ShoalError {
+  const rewrite = (text: string) =>
+    [...titles].reduce((result, [path, title]) => result.split(path).join(title), text)
+  const { code, message, why, next, data } = error
+  return new ShoalError(code, rewrite(message), {
+    why: why && rewrite(why),
+    next: next && rewrite(next),
+    data,
+  })
+}
+
+/**
+ * Returns whether a file could be a raw disk that only looks packed. A guest can write any signature to its
+ * disk, but can choose neither the name of the file nor a length that ends within a sector.
+ */
+async function mayBeRawDisk(path: string): Promise<boolean> {
+  return !packedName.test(path) && (await sizeOf(path)) % sectorBytes === 0
 }
 
 /** Refuses a named pipe, such as that of `<(COMMAND)`, which can be read only once. */

@@ -17,7 +17,7 @@ const importFields = {
     Type.String({ maxLength: 255, description: 'also keep the content as this snapshot' }),
   ),
   format: Type.Optional(
-    Type.Enum([...imageFormats], { description: 'raw also prevents unpacking; default: detected' }),
+    Type.Enum([...imageFormats], { description: 'after any unpacking; default: detected' }),
   ),
   checksum: Type.Optional(
     Type.String({ maxLength: 255, description: 'SHA-256 or SHA-512 of the file, in hex' }),

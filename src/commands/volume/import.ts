@@ -65,8 +65,7 @@ export default class VolumeImport extends ShoalCommand {
   static override flags = {
     encrypt: encryptFlag,
     format: Flags.option({
-      description:
-        'format of the image; vpc is VHD, and raw also prevents unpacking (default: detected)',
+      description: 'format of the image after any unpacking; vpc is VHD (default: detected)',
       options: imageFormats,
     })(),
     size: Flags.string({
@@ -215,7 +214,9 @@ export default class VolumeImport extends ShoalCommand {
       return { ...(await this.#copy(image, destination, flags)), omitted }
     } catch (thrown) {
       if (!hasCode(thrown, 'bad_request', 'no_space')) staging.keepDownload()
-      throw thrown
+      throw hasCode(thrown, 'bad_request', 'refused')
+        ? staging.explain(thrown as ShoalError)
+        : thrown
     } finally {
       await image?.guard.release()
       await staging.close()

@@ -1,7 +1,8 @@
 // Tests which files `volume import` refuses before it creates a volume. It needs qemu-img, and no cluster.
+import { hash } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
-import { createServer } from 'node:http'
+import { createServer, type RequestListener } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -240,6 +241,99 @@ test('a download takes the proxy that a bucket or a webhook would', async () => 
     await staging.close()
     proxy.close()
   }
+})
+
+test('a raw disk is unpacked only if its name or its length shows that no guest has packed it', async () => {
+  const prepared = async (name: string, bytes: Buffer): Promise<Buffer> => {
+    writeFileSync(join(dir, name), bytes)
+    const staging = new Staging('v', join(dir, name), {})
+    return staging
+      .prepare(undefined, true)
+      .then(path => readFileSync(path))
+      .finally(() => staging.close())
+  }
+  const wholeSectors = (bytes: Buffer) => Buffer.concat([bytes], 2 ** 14)
+  // The guest has written a compressed file to the start of its disk.
+  const disk = wholeSectors(gzipSync(noise(3, 4096)))
+  const packed = gzipSync(disk)
+  writeFileSync(join(dir, 'member.raw'), disk)
+  await tool('tar', '-C', dir, '-cf', join(dir, 'packed'), 'member.raw')
+  const archive = readFileSync(join(dir, 'packed'))
+  const files = {
+    'vm.raw': disk,
+    'vm.raw.gz': wholeSectors(packed),
+    'vm.ova': archive,
+    'vm.tgz': gzipSync(archive),
+    nameless: packed,
+  }
+  for (const [name, bytes] of Object.entries(files))
+    assert.ok(disk.equals(await prepared(name, bytes)), name)
+})
+
+const served = noise(4, 2 ** 16)
+const digest = hash('sha256', served)
+
+/** Downloads from a server that answers with one of `replies` after another. Returns the digest, or the error. */
+async function download(...replies: RequestListener[]): Promise<string> {
+  const server = createServer((request, response) =>
+    (replies.length > 1 ? replies.shift()! : replies[0]!)(request, response),
+  )
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/a.raw`
+  const staging = new Staging('v', url, {})
+  try {
+    return hash('sha256', readFileSync(await staging.prepare(undefined, true)))
+  } catch (thrown) {
+    if (!(thrown instanceof ShoalError)) throw thrown
+    return `${thrown.code}: ${thrown.why}`
+  } finally {
+    await staging.close()
+    server.close()
+  }
+}
+
+/** Answers with the requested range of `file`. It ends at `end`, and the connection breaks at `cut`. */
+function range(etag: string, { file = served, end = file.length, cut = end }: RangeReply = {}) {
+  const reply: RequestListener = ({ headers }, response) => {
+    const start = Number(/\d+/.exec(headers.range ?? '0'))
+    response.writeHead(206, {
+      etag,
+      'content-length': end - start,
+      'content-range': `bytes ${start}-${end - 1}/${file.length}`,
+    })
+    response.write(file.subarray(start, cut), () => response.socket!.end())
+  }
+  return reply
+}
+
+interface RangeReply {
+  file?: Buffer
+  end?: number
+  cut?: number
+}
+
+test('a part of a file is not taken for the whole download', async () => {
+  assert.is(await download(range('a', { end: 4096 }), range('a')), digest)
+  assert.is(await download(range('a', { end: 4096 })), 'io: the server sent 4096 of 65536 bytes')
+})
+
+test('a download does not mix the versions of two servers behind one address', async () => {
+  const other = range('b', { file: noise(5, served.length), cut: 8192 })
+  assert.is(await download(range('a', { cut: 4096 }), other, range('a')), digest)
+})
+
+test('a download outlasts a server that is briefly unavailable', async () => {
+  const busy: RequestListener = (_, response) => void response.writeHead(503).end()
+  const silent: RequestListener = request => void request.socket.destroy()
+  assert.is(await download(busy, range('a', { cut: 4096 }), silent, range('a')), digest)
+})
+
+test('a download that cannot fit is refused before it fills the file system', async () => {
+  const huge: RequestListener = (_, response) => {
+    response.writeHead(200, { 'content-length': 2 ** 52 }).write(served)
+    setTimeout(() => response.destroy(), 3000).unref()
+  }
+  assert.match(await download(huge), /^no_space/)
 })
 
 test('a descriptor of a VMDK is not read beyond its bound', async () => {
