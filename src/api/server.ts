@@ -22,7 +22,7 @@ import { compileSchemasLazily } from './lazy-schemas.ts'
 import { describeRoutes, openApiDocument } from './openapi/document.ts'
 import { type RouteTable, register } from './route.ts'
 import type { Services } from './services.ts'
-import { acceptFiles } from './uploads.ts'
+import { acceptFiles, wrongTypeError } from './uploads.ts'
 
 const bodyBytesMax = 1024 * 1024
 /** The client chooses the name of an unknown field, which the reply and the log repeat. */
@@ -50,7 +50,10 @@ export async function createServer(
   guardRoutes(app, services)
   forwardRequests(app, services)
   app.setErrorHandler((error: FastifyError, request, reply) => {
-    const converted = fromFastify(error, request.routeOptions.bodyLimit)
+    const converted =
+      error.code === 'FST_ERR_CTP_INVALID_MEDIA_TYPE'
+        ? wrongTypeError(request)
+        : fromFastify(error, request.routeOptions.bodyLimit)
     if (converted.code === 'internal' || 'syscall' in error)
       request.log.error({ err: error, route: request.routeOptions.url })
     auditRefusal(services, request, converted)
@@ -126,11 +129,6 @@ function fromFastify(error: FastifyError, bodyLimit = bodyBytesMax): ShoalError 
   if (error instanceof ShoalError) return error
   if (error.code === 'FST_ERR_CTP_BODY_TOO_LARGE')
     return new ShoalError('too_large', `the request body exceeds ${bodyLimit} bytes`)
-  if (error.code === 'FST_ERR_CTP_INVALID_MEDIA_TYPE') {
-    return new ShoalError('bad_request', 'the request body is not declared as JSON', {
-      next: 'send the header "Content-Type: application/json"',
-    })
-  }
   if (error.validation || (error.statusCode !== undefined && error.statusCode < 500)) {
     const invalid = error.validation?.[0] && describeViolation(error.validation[0])
     return new ShoalError('bad_request', invalid?.message ?? error.message, {

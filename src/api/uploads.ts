@@ -17,10 +17,17 @@ export const fileSchema = { 'x-takes-file': true }
 /** Makes the server leave the body of an upload unread. */
 export function acceptFiles(app: FastifyInstance): void {
   app.addContentTypeParser(fileType, (request, _payload, done) => {
-    const error = new ShoalError('bad_request', 'the request body is not declared as JSON', {
-      next: 'send the header "Content-Type: application/json"',
-    })
-    done(request.routeOptions.config.takesFile ? null : error)
+    done(request.routeOptions.config.takesFile ? null : wrongTypeError(request))
+  })
+}
+
+/** Returns the error for a body whose type is not the one that its route takes. */
+export function wrongTypeError({ routeOptions }: FastifyRequest): ShoalError {
+  const [name, type] = routeOptions.config.takesFile
+    ? ['a file', fileType]
+    : ['JSON', 'application/json']
+  return new ShoalError('bad_request', `the request body is not declared as ${name}`, {
+    next: `send the header "Content-Type: ${type}"`,
   })
 }
 
@@ -30,9 +37,7 @@ export function acceptFiles(app: FastifyInstance): void {
  */
 export function fileOf(request: FastifyRequest): AsyncIterable<Buffer> {
   if (request.headers['content-type']?.startsWith(fileType)) return readParts(request)
-  throw new ShoalError('bad_request', 'the request body is not declared as a file', {
-    next: `send the header "Content-Type: ${fileType}"`,
-  })
+  throw wrongTypeError(request)
 }
 
 async function* readParts({ raw, ended }: FastifyRequest): AsyncGenerator<Buffer> {

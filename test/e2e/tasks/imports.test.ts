@@ -1,4 +1,4 @@
-// Imports images by a task on one real peer, as a panel and as a customer would.
+// Imports images and replaces a disk by tasks on one real peer, as a panel and as a customer would.
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { createReadStream, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -6,9 +6,11 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { gzipSync } from 'node:zlib'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { ApiClient } from '../../../src/api/client.ts'
+import { exitCode } from '../../../src/common/exit-code.ts'
 import { before } from '../../helpers/before.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { Site } from '../../helpers/cluster/site.ts'
@@ -57,6 +59,31 @@ test('a download runs without privileges, shows no secret, and can be cancelled'
   await closed
   server.close()
   assert.is((await outcomeOf(site.api, task)).state, 'cancelled')
+  assert.match(await site.run('task show import-slow', exitCode.notFound), `task show ${task}`)
+})
+
+test('an error names the source of an image, and no temporary file', async () => {
+  const page = gzipSync('<html>Please sign in.</html>')
+  const server = createServer((_, response) => void response.end(page))
+  await once(server.listen(0, '127.0.0.1').unref(), 'listening')
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/a.img.gz`
+  const { task } = await site.api.call('import.download', {
+    body: { volume: 'page', url, ...defaults },
+  })
+  const refusal = 'is truncated, or is no disk image'
+  assert.is((await outcomeOf(site.api, task)).error!.message, `the image in ${url} ${refusal}`)
+  const path = join(site.dir, 'page.gz')
+  writeFileSync(path, page)
+  assert.match(
+    await site.run(`volume import page ${path}`, exitCode.usage),
+    `in ${path} ${refusal}`,
+  )
+})
+
+test('an upload with the default type of curl is told the right one', async () => {
+  const socket = site.peer('p1').server.replace('unix:', '')
+  const line = ['-s', '--unix-socket', socket, '-d', 'x', 'localhost/v1/imports/upload?volume=a']
+  assert.match(execFileSync('curl', line, { encoding: 'utf8' }), 'application/octet-stream')
 })
 
 test('a customer uploads an image with the command, and may not make a peer fetch one', async () => {
@@ -109,7 +136,23 @@ test('an uploaded image that names a file of the peer fails, and leaves nothing'
   const { task } = await api.call('import.upload', { query: { volume: 'shop-evil' }, file })
   const { state, error } = await outcomeOf(api, task)
   assert.equal([state, await volumesLike(site, 'shop-evil')], ['failed', []])
-  assert.match(error!.message, 'refers to the file')
+  assert.match(error!.message, /^upload-image refers to the file/)
+})
+
+test('the replacement of a disk shows that the rebalance is paused', async () => {
+  await site.api.call('task.pause', { params: { id: 'rebalance' } })
+  const body = {
+    path: join(site.dir, 'new.disk'),
+    size: 64 * 2 ** 20,
+    dry_run: false,
+    confirm: '1',
+  }
+  const { task } = await site.api.call('disk.replace', { params: { id: 1 }, body })
+  const show = () => site.api.call('task.show', { params: { id: task! } })
+  await until('the drain', async () => (await show()).message!.includes('moving the replicas'))
+  const { state, message } = await show()
+  assert.is(state, 'paused')
+  assert.match(message!, 'shoal task resume rebalance')
 })
 
 test.run()

@@ -147,12 +147,10 @@ async function retire({ cluster, disks, seen }: DiskTaskContext, { data }: Task)
 function emptiness(state: ClusterState, data: DiskReplacement): Wait | undefined {
   const old = oldDisk(state, data)
   if (!old || old.id === data.added || old.state === 'in' || old.state === 'out') return undefined
-  return waitFor(
-    state,
-    `moving the replicas of disk ${old.id}`,
-    countReplicas(state)(old.id).pgs,
-    data,
-  )
+  const message = `moving the replicas of disk ${old.id}`
+  const wait = waitFor(state, message, countReplicas(state)(old.id).pgs, data)
+  if (!wait || wait.state || !state.movement.paused) return wait
+  return { ...wait, state: 'paused', message: `${message} waits for: shoal task resume rebalance` }
 }
 
 async function remove({ cluster, disks }: DiskTaskContext, { data }: Task): Promise<void> {

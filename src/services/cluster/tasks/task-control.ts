@@ -16,6 +16,7 @@ import {
   refuseIrreversible,
 } from '../../../state/conversion.ts'
 import { pendingConversions, waitingVolumes } from '../../../state/documents/pending-conversions.ts'
+import { taskName } from '../../../state/documents/tasks.ts'
 import { orderWipe } from '../../../state/documents/wipes.ts'
 import type { PlacementService } from '../planning/placement-service.ts'
 import type { Replacements } from '../replacement/replacements.ts'
@@ -58,14 +59,25 @@ export class TaskControl {
   async show(id: string, prefix: string | null = null): Promise<TaskView> {
     const recorded = await this.#init.recorded.find(id, prefix)
     if (recorded) return recorded
-    if (prefix !== null) throw noSuchTask(id)
+    if (prefix !== null) throw await this.#noSuchTask(id, prefix)
     const found = (await this.#init.list()).find(task => task.id === id)
     if (found) return found
     if (id === rebalanceId || id === rebuildId) return this.#init.movement.idleTask(id)
     const disk = scrubbedDisk(id)
     const state = disk === null ? null : await this.#cluster.state()
     if (state?.disks.some(one => one.id === disk)) return idleScrubTask(state, disk!)
-    throw noSuchTask(id)
+    throw await this.#noSuchTask(id, prefix)
+  }
+
+  /** A name finds only a running task, so the error leads to the latest outcome of that name. */
+  async #noSuchTask(id: string, prefix: string | null): Promise<ShoalError> {
+    const history = await this.#init.recorded.history(prefix)
+    const last = history.findLast(one => one.ended_at !== undefined && taskName(one.id) === id)
+    if (!last) return noSuchTask(id)
+    return new ShoalError('not_found', `no task ${id} is running`, {
+      why: `at ${last.ended_at}, ${last.message}`,
+      next: `shoal task show ${last.id}`,
+    })
   }
 
   /**
