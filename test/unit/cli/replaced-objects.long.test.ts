@@ -47,6 +47,10 @@ const mirror: Replacement = state => void named(state.sites.mirrors, 'twin').cre
 const target: Replacement = state => {
   named(state.sites.targets, 'vault').place = { type: 'directory', path: '/another' }
 }
+const project: Replacement = async (_, { api }) => {
+  await api.call('project.delete', { params: { name: 'shop' } })
+  await api.call('project.create', { body: { name: 'shop', prefix: 'n' } })
+}
 const service: Replacement = async (_, { api }) => {
   await api.call('service.delete', { params: { name: 'app' } })
   const body = {
@@ -68,6 +72,7 @@ const lines: Record<string, [string, Replacement]> = {
   'peer remove': ['p4', peer('p4')],
   'peer replace': ['p3 p4', peer('p3')],
   'policy set': ['default --replicas 1', policy],
+  'project delete': ['shop --with-volumes', project],
   'schedule add': ['--volume saved --every 1h --keep 1h', volume('saved')],
   'service rehearse': ['app', service],
   'snapshot delete': ['db@s', volume('db')],
