@@ -45,7 +45,10 @@ export async function followTask(
 
 function requireSuccess(task: Task): Task {
   if (task.state === 'done') return task
-  if (!task.error) throw new ShoalError('conflict', task.message!)
+  if (!task.error)
+    throw new ShoalError('conflict', task.message!, {
+      next: 'see who has done that: shoal history',
+    })
   const { code, message, why, hint } = task.error
   throw new ShoalError(code, message, { why, next: hint, data: { task: task.id } })
 }
