@@ -6,11 +6,15 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { parseAgeKey } from '../../src/services/protection/backups/age-key.ts'
-import { Archive } from '../../src/services/protection/backups/archive.ts'
-import { DirectoryBucket } from '../../src/services/protection/backups/bucket.ts'
-import { manifestKey, partKey, partPrefix } from '../../src/services/protection/backups/layout.ts'
-import { Signer } from '../../src/services/protection/backups/signer.ts'
+import { Archive } from '../../src/services/protection/backups/format/archive.ts'
+import { DirectoryBucket } from '../../src/services/protection/backups/format/bucket.ts'
+import {
+  manifestKey,
+  partKey,
+  partPrefix,
+} from '../../src/services/protection/backups/format/layout.ts'
+import { Signer } from '../../src/services/protection/backups/format/signer.ts'
+import { parseAgeKey } from '../../src/services/protection/backups/targets/age-key.ts'
 import { failure } from '../helpers/fixtures/api-fixture.ts'
 import { goldenKey, goldenTargets, unpackGoldenTarget } from '../helpers/fixtures/golden-backups.ts'
 

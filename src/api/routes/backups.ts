@@ -5,10 +5,14 @@ import { type Static, type TObject, Type } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import { isSnapshotName } from '../../common/names.ts'
 import { requireRole } from '../../common/roles.ts'
-import { defaultVerification } from '../../services/protection/backups/default-verification.ts'
 import type { RestoreGuard } from '../../services/protection/backups/group-restores.ts'
-import { keepReasons } from '../../services/protection/backups/retention.ts'
-import { Ranges, TargetSchema, VerifySchema } from '../../services/protection/backups/schemas.ts'
+import { keepReasons } from '../../services/protection/backups/history/retention.ts'
+import { defaultVerification } from '../../services/protection/backups/targets/default-verification.ts'
+import {
+  Ranges,
+  TargetSchema,
+  VerifySchema,
+} from '../../services/protection/backups/targets/schemas.ts'
 import { groupVolumesMax } from '../../state/schedules/records.ts'
 import { jobScopeOf, withTenantRoom } from '../access/project-scope.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'

@@ -4,7 +4,7 @@ import { ShoalError } from '../../common/errors.ts'
 import {
   ClusterRestoreSchema,
   ConfigurationSchema,
-} from '../../services/protection/backups/schemas.ts'
+} from '../../services/protection/backups/targets/schemas.ts'
 import { define } from '../route.ts'
 import { Interval, MirrorSchema, Rate } from './mirrors.ts'
 import { Default, Flag, Name, OrNull } from './schemas.ts'

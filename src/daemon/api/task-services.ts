@@ -21,10 +21,9 @@ import { TaskControl } from '../../services/cluster/tasks/task-control.ts'
 import { type TaskView, taskView } from '../../services/cluster/tasks/task-view.ts'
 
 import { Secrets } from '../../services/credentials/secrets.ts'
-
-import { backupTask } from '../../services/protection/backups/backup-task.ts'
 import { deleteProjectBackups } from '../../services/protection/backups/project-backups.ts'
-import { restoreTask } from '../../services/protection/backups/restore-task.ts'
+import { restoreTask } from '../../services/protection/backups/restoring/restore-task.ts'
+import { backupTask } from '../../services/protection/backups/writing/backup-task.ts'
 import type { ProtectionTasks } from '../../services/protection/tasks.ts'
 import type { TaskKind } from '../../services/tasks/task-kind.ts'
 import { TaskRunner } from '../../services/tasks/task-runner.ts'

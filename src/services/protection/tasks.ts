@@ -12,9 +12,9 @@ import {
 } from '../../state/documents/cluster-restore.ts'
 import type { TaskView } from '../cluster/tasks/task-view.ts'
 import type { Backups } from './backups/backups.ts'
-import type { ClusterRestores } from './backups/cluster-restores.ts'
 import { backupJobViews, restoreView, verifyJobView } from './backups/job-views.ts'
 import { manualVerifications } from './backups/manual-verifications.ts'
+import type { ClusterRestores } from './backups/restoring/cluster-restores.ts'
 import type { SiteContext } from './jobs/job.ts'
 import { type JobView, mirrorView } from './mirrors/mirror-view.ts'
 

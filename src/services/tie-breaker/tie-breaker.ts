@@ -14,9 +14,9 @@ import {
   type TieBreakerCheck,
   tieBreakerChecks,
 } from '../../state/documents/tie-break.ts'
-import { DirectoryBucket } from '../protection/backups/bucket.ts'
-import type { S3Access } from '../protection/backups/s3.ts'
-import { credentialsOf, type NewPlace, parsePlace } from '../protection/backups/targets.ts'
+import { DirectoryBucket } from '../protection/backups/format/bucket.ts'
+import type { S3Access } from '../protection/backups/s3/s3.ts'
+import { credentialsOf, type NewPlace, parsePlace } from '../protection/backups/targets/targets.ts'
 import type { SiteContext } from '../protection/jobs/job.ts'
 import { Answers } from './answers.ts'
 import { ClaimAttempts } from './claim-attempts.ts'
@@ -200,7 +200,7 @@ export class TieBreaker {
     if (place.type === 'directory') return new TieBreakRecords(new DirectoryBucket(place.path), id)
     const access =
       given ?? (await this.#context.secrets.open<S3Access>(sealed, 'shoal cluster tie-breaker'))
-    const { S3Bucket } = await import('../protection/backups/s3.ts')
+    const { S3Bucket } = await import('../protection/backups/s3/s3.ts')
     return new TieBreakRecords(new S3Bucket(place, access), id)
   }
 

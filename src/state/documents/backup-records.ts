@@ -43,7 +43,7 @@ export const formerChains = new Collection<
   { volume: string; chain: string; sequence: number; snapshot: string }[]
 >('backup-former-chains')
 
-/** What the upkeep of a target has done (src/services/protection/backups/upkeep.ts). */
+/** What the upkeep of a target has done (src/services/protection/backups/targets/upkeep.ts). */
 export interface Upkeep {
   /** Every backup that is kept is locked until this wall-clock time, for a lock of `lock_ms`. */
   locks?: { until_ms: number; lock_ms: number }
@@ -68,7 +68,7 @@ export function lineageOf(state: ClusterState, id: number): string {
  */
 export const defaultVerifications = new Collection<true>('default-verification')
 
-/** What the backups of the projects take in a target (src/services/protection/backups/usage.ts). */
+/** What the backups of the projects take in a target (src/services/protection/backups/history/usage.ts). */
 export interface BackupUsage {
   /** The stored bytes, by `projectKey`. */
   bytes: Record<string, number>

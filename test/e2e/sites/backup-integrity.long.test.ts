@@ -11,7 +11,7 @@ import {
   type BackupId,
   manifestKey,
   partPrefix,
-} from '../../../src/services/protection/backups/layout.ts'
+} from '../../../src/services/protection/backups/format/layout.ts'
 import { before } from '../../helpers/before.ts'
 import { createVolume } from '../../helpers/cluster/api.ts'
 import { askData, propose } from '../../helpers/cluster/data-socket.ts'

@@ -11,7 +11,7 @@ import { publicKeyOfSeed } from '../../../src/gossip/membership/keys.ts'
 import { native } from '../../../src/native.ts'
 import { LocalServices } from '../../../src/services/failover/local-services.ts'
 // The product imports this module on first use, which would take real time.
-import { S3Bucket } from '../../../src/services/protection/backups/s3.ts'
+import { S3Bucket } from '../../../src/services/protection/backups/s3/s3.ts'
 import { callLocally } from './api.ts'
 import { SimObject, SimPart } from './backup-object.ts'
 import { ControlProcess } from './control-process.ts'

@@ -7,7 +7,7 @@ import type { Command } from '../../../src/data/command.ts'
 import { writeCommands } from '../../../src/data/documents.ts'
 import { unfinishedUpgrade, upgrades } from '../../../src/data/level.ts'
 import { createdId } from '../../../src/data/transaction.ts'
-import { labelAndScheduleCommands } from '../../../src/services/protection/backups/settings.ts'
+import { labelAndScheduleCommands } from '../../../src/services/protection/backups/format/settings.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { job, type Site, simulate } from '../../sim/site.ts'
 

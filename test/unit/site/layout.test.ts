@@ -2,14 +2,14 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { parseCredentials } from '../../../src/common/s3-credentials.ts'
-import { parseAgeKey } from '../../../src/services/protection/backups/age-key.ts'
-import { cover, partKey, partsIn } from '../../../src/services/protection/backups/layout.ts'
+import { cover, partKey, partsIn } from '../../../src/services/protection/backups/format/layout.ts'
 import {
   clip,
   mergeRanges,
   type Range,
   subtract,
-} from '../../../src/services/protection/backups/ranges.ts'
+} from '../../../src/services/protection/backups/format/ranges.ts'
+import { parseAgeKey } from '../../../src/services/protection/backups/targets/age-key.ts'
 
 const test = suite('backup layout')
 const entry = (start: number, end: number, bytes = 9) => ({

@@ -4,7 +4,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { parseRetention } from '../../../src/common/retention.ts'
-import { retentionOf } from '../../../src/services/protection/backups/expiry.ts'
+import { retentionOf } from '../../../src/services/protection/backups/history/expiry.ts'
 import { scheduleFindings } from '../../../src/services/protection/schedules/health.ts'
 import { lockOf, planSchedules } from '../../../src/services/protection/schedules/plan.ts'
 import { planHousekeeping } from '../../../src/services/volume/snapshots/housekeeping.ts'

@@ -4,9 +4,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { Archive } from '../../../src/services/protection/backups/archive.ts'
-import { DirectoryBucket } from '../../../src/services/protection/backups/bucket.ts'
-import { Receipts } from '../../../src/services/protection/backups/receipts.ts'
+import { Archive } from '../../../src/services/protection/backups/format/archive.ts'
+import { DirectoryBucket } from '../../../src/services/protection/backups/format/bucket.ts'
+import { Receipts } from '../../../src/services/protection/backups/writing/receipts.ts'
 
 const test = suite('receipts of an upload')
 const dir = mkdtempSync(join(tmpdir(), 'shoal-receipts-'))

@@ -1,11 +1,15 @@
 // Tests which parts a restore fetches, against a model, and the order of parallel work.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import type { Link } from '../../../src/services/protection/backups/archive.ts'
-import type { Changes, Part } from '../../../src/services/protection/backups/layout.ts'
-import { pipelined } from '../../../src/services/protection/backups/pipeline.ts'
-import { clip, mergeRanges, type Range } from '../../../src/services/protection/backups/ranges.ts'
-import { planSteps } from '../../../src/services/protection/backups/steps.ts'
+import type { Link } from '../../../src/services/protection/backups/format/archive.ts'
+import type { Changes, Part } from '../../../src/services/protection/backups/format/layout.ts'
+import { pipelined } from '../../../src/services/protection/backups/format/pipeline.ts'
+import {
+  clip,
+  mergeRanges,
+  type Range,
+} from '../../../src/services/protection/backups/format/ranges.ts'
+import { planSteps } from '../../../src/services/protection/backups/format/steps.ts'
 import { Dice } from '../../helpers/dice.ts'
 
 const test = suite('restore plan')

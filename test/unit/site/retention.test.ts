@@ -5,13 +5,13 @@ import * as assert from 'uvu/assert'
 import { nextPeriodMs } from '../../../src/common/calendar.ts'
 import { timeStamp } from '../../../src/common/names.ts'
 import { parseBackupRetention } from '../../../src/common/retention.ts'
-import type { Entry } from '../../../src/services/protection/backups/catalog.ts'
+import type { Entry } from '../../../src/services/protection/backups/format/catalog.ts'
 import {
   isFrom,
   type Manifest,
   nextChain,
   parseManifest,
-} from '../../../src/services/protection/backups/layout.ts'
+} from '../../../src/services/protection/backups/format/layout.ts'
 import {
   defaultFullEveryMs,
   expiredBackups,
@@ -20,7 +20,7 @@ import {
   mayGrow,
   type RetentionRules,
   recordedRules,
-} from '../../../src/services/protection/backups/retention.ts'
+} from '../../../src/services/protection/backups/history/retention.ts'
 
 const test = suite('backup retention')
 const dayMs = 86_400_000

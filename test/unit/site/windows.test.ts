@@ -5,7 +5,7 @@ import type { ChangedRange } from '../../../src/native.ts'
 import {
   cutIntoWindows,
   dataBytesOfPart,
-} from '../../../src/services/protection/backups/windows.ts'
+} from '../../../src/services/protection/backups/writing/windows.ts'
 
 const test = suite('the windows of a backup')
 const [block, MiB, GiB] = [4096, 2 ** 20, 2 ** 30]

@@ -3,11 +3,10 @@
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import type { BackupPart } from '../../../native.ts'
-import { type Archive, type Chain, linksOf } from '../backups/archive.ts'
-import type { DamageLog } from '../backups/damage.ts'
-import type { BackupId } from '../backups/layout.ts'
-import { inParallel } from '../backups/objects.ts'
-import type { Content } from '../backups/parts.ts'
+import { type Archive, type Chain, linksOf } from '../backups/format/archive.ts'
+import type { BackupId } from '../backups/format/layout.ts'
+import { inParallel } from '../backups/format/objects.ts'
+import type { Content } from '../backups/format/parts.ts'
 import {
   clip,
   countBefore,
@@ -16,8 +15,9 @@ import {
   mergeRanges,
   type Range,
   subtract,
-} from '../backups/ranges.ts'
-import { type Step, stepsOf } from '../backups/steps.ts'
+} from '../backups/format/ranges.ts'
+import { type Step, stepsOf } from '../backups/format/steps.ts'
+import type { DamageLog } from '../backups/history/damage.ts'
 
 const MiB = 2 ** 20
 /**

@@ -5,7 +5,7 @@ import { rmSync } from 'node:fs'
 import { createServer, type Socket } from 'node:net'
 import { toShoalError } from '../../../common/errors.ts'
 import { type ByteRange, type ImageConnection, native } from '../../../native.ts'
-import { boundsOf, rangeOf } from '../backups/ranges.ts'
+import { boundsOf, rangeOf } from '../backups/format/ranges.ts'
 import type { BackupImage } from './image.ts'
 
 /** The most clients of one exported backup. Each occupies a thread. */

@@ -19,9 +19,8 @@ import {
 import { ownBackupSchedule } from '../../../state/schedules/short-forms.ts'
 import { reservedVolumes } from '../../../state/sites.ts'
 import type { SiteContext } from '../jobs/job.ts'
-import { followBackups } from './backup-task.ts'
-import { backupStep } from './backup-writer.ts'
-import { refuseUnrecordedEnd } from './expiry.ts'
+import { refuseUnrecordedEnd } from './history/expiry.ts'
+import { defaultFullEveryMs } from './history/retention.ts'
 import { type JobScope, requireRestoresIn } from './job-scope.ts'
 import {
   type BackupJobView,
@@ -34,10 +33,11 @@ import {
   type VerifyJobView,
   verifyJobView,
 } from './job-views.ts'
-import { queueBackups } from './queue.ts'
-import { jointRestores, restoreStep } from './restorer.ts'
-import { defaultFullEveryMs } from './retention.ts'
-import { findTarget, refuseUnfit, type Targets } from './targets.ts'
+import { jointRestores, restoreStep } from './restoring/restorer.ts'
+import { findTarget, refuseUnfit, type Targets } from './targets/targets.ts'
+import { followBackups } from './writing/backup-task.ts'
+import { backupStep } from './writing/backup-writer.ts'
+import { queueBackups } from './writing/queue.ts'
 
 /** The backups of one instant to take. `limit` is in bytes per second, for all volumes together. */
 export interface NewGroup {

@@ -20,8 +20,8 @@ import {
   takenAloneSince,
   writersOf,
 } from './restore-choice.ts'
-import { newRestoreTask, type RestoreOptions } from './restore-task.ts'
 import type { Restores } from './restores.ts'
+import { newRestoreTask, type RestoreOptions } from './restoring/restore-task.ts'
 import type { StoredBackups } from './stored-backups.ts'
 
 /** How long a request waits for its task to start all restores. */

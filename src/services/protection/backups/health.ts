@@ -28,8 +28,8 @@ import { lockInForceMs } from '../../../state/schedules/obligations.ts'
 import { backupSchedulesIn, type NamedSchedule } from '../../../state/schedules/records.ts'
 import { isBackupLate, isVerifyLate, volumeById } from '../../../state/sites.ts'
 import type { HealthSource } from '../../cluster/health-source.ts'
-import { fullName } from './layout.ts'
-import { unencryptedNotices } from './unencrypted-targets.ts'
+import { fullName } from './format/layout.ts'
+import { unencryptedNotices } from './targets/unencrypted-targets.ts'
 
 /** The findings about backups. */
 export const backupHealth: HealthSource = ({ state, nowMs, time }) => [

@@ -26,11 +26,11 @@ import {
 } from '../../../state/sites.ts'
 import { isWaiting, type Placement } from '../jobs/queues.ts'
 import { type JobView, jobView } from '../mirrors/mirror-view.ts'
-import { isSuspended, placementOf } from './backup-writer.ts'
-import { fullName } from './layout.ts'
-import type { Range } from './ranges.ts'
-import { restorePlacement } from './restorer.ts'
-import type { RetentionRules } from './retention.ts'
+import { fullName } from './format/layout.ts'
+import type { Range } from './format/ranges.ts'
+import type { RetentionRules } from './history/retention.ts'
+import { restorePlacement } from './restoring/restorer.ts'
+import { isSuspended, placementOf } from './writing/backup-writer.ts'
 
 /** What a schedule keeps. By default it has no tiers, and keeps `defaultKeepMin` backups at any age. */
 export interface Retention {

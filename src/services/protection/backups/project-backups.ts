@@ -2,12 +2,12 @@
 // `StoredBackups.delete`, so locks, pins and the backups of other clones keep what they need.
 import { type Project, projectKey } from '../../../state/documents/projects.ts'
 import type { SiteContext } from '../jobs/job.ts'
-import type { Archive } from './archive.ts'
-import type { Entry } from './catalog.ts'
-import { clusterTag } from './layout.ts'
-import { Owners } from './owners.ts'
+import type { Archive } from './format/archive.ts'
+import type { Entry } from './format/catalog.ts'
+import { clusterTag } from './format/layout.ts'
+import { Owners } from './history/owners.ts'
 import type { StoredBackups } from './stored-backups.ts'
-import type { Targets } from './targets.ts'
+import type { Targets } from './targets/targets.ts'
 
 /**
  * Deletes the project's backups in every target, and returns how many had to stay. Those that another cluster

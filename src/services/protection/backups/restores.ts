@@ -15,20 +15,29 @@ import { newKey } from '../../../state/keys.ts'
 import { createVolumes, type VolumeCreation } from '../../volume/settings.ts'
 import { checkSize, choosePolicy, refuseTaken } from '../../volume/volumes.ts'
 import type { SiteContext } from '../jobs/job.ts'
-import { type Chain, linksOf } from './archive.ts'
-import { imageInPool } from './clone-backups.ts'
-import { DamageLog } from './damage.ts'
-import { planInPlace } from './in-place.ts'
+import { type Chain, linksOf } from './format/archive.ts'
+import { fullName, idOf, writerOf } from './format/layout.ts'
+import {
+  labelAndScheduleCommands,
+  restoredSettings,
+  type SavedSettings,
+} from './format/settings.ts'
+import { imageInPool } from './history/clone-backups.ts'
+import { DamageLog } from './history/damage.ts'
+import { refuseOfRenamed } from './history/owners.ts'
+import type { BackupSelector } from './history/selection.ts'
 import { destinationOf, type RestoreDestination, type RestoreView } from './job-views.ts'
-import { fullName, idOf, writerOf } from './layout.ts'
-import { refuseOfRenamed } from './owners.ts'
-import { refuseOversized } from './restore-space.ts'
-import { linkRestore, newRestoreTask, type RestoreLink } from './restore-task.ts'
-import { damagedError, describeDamage, refuseWrongContent, restoreStep } from './restorer.ts'
-import type { BackupSelector } from './selection.ts'
-import { labelAndScheduleCommands, restoredSettings, type SavedSettings } from './settings.ts'
+import { planInPlace } from './restoring/in-place.ts'
+import { refuseOversized } from './restoring/restore-space.ts'
+import { linkRestore, newRestoreTask, type RestoreLink } from './restoring/restore-task.ts'
+import {
+  damagedError,
+  describeDamage,
+  refuseWrongContent,
+  restoreStep,
+} from './restoring/restorer.ts'
 import type { StoredBackups } from './stored-backups.ts'
-import { findTarget } from './targets.ts'
+import { findTarget } from './targets/targets.ts'
 
 /** A restore to start. */
 export interface NewRestore extends BackupSelector {

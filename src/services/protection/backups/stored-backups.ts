@@ -9,17 +9,8 @@ import { findVolume } from '../../../state/lookups.ts'
 import { backupSchedulesIn, scheduleProgress } from '../../../state/schedules/records.ts'
 import { volumeById } from '../../../state/sites.ts'
 import type { SiteContext } from '../jobs/job.ts'
-import type { Archive } from './archive.ts'
-import { backupStep } from './backup-writer.ts'
-import type { Entry } from './catalog.ts'
-import { DamageLog } from './damage.ts'
-import { refuseExported, refuseInUse, refuseKept } from './deletion-guards.ts'
-import { schedulesIn } from './expiry.ts'
-import { FindingLog } from './findings.ts'
-import { withGroupStates } from './groups.ts'
-import { backupsBeforeRenames, backupsTakenOf, FormerChains, writtenBackups } from './history.ts'
-import { ImageClaims } from './image-claims.ts'
-import { isoTime, type Retention, rulesOf } from './job-views.ts'
+import type { Archive } from './format/archive.ts'
+import type { Entry } from './format/catalog.ts'
 import {
   type BackupId,
   clusterTag,
@@ -28,10 +19,27 @@ import {
   idOf,
   isFrom,
   writerOf,
-} from './layout.ts'
-import { Owners, refuseOfRenamed } from './owners.ts'
-import { knownCatalog, Pins } from './pins.ts'
-import { byPosition, expiredBackups, type KeepReason, unexpiredBackups } from './retention.ts'
+} from './format/layout.ts'
+import { DamageLog } from './history/damage.ts'
+import { refuseExported, refuseInUse, refuseKept } from './history/deletion-guards.ts'
+import { schedulesIn } from './history/expiry.ts'
+import { FindingLog } from './history/findings.ts'
+import { withGroupStates } from './history/groups.ts'
+import {
+  backupsBeforeRenames,
+  backupsTakenOf,
+  FormerChains,
+  writtenBackups,
+} from './history/history.ts'
+import { ImageClaims } from './history/image-claims.ts'
+import { Owners, refuseOfRenamed } from './history/owners.ts'
+import { knownCatalog, Pins } from './history/pins.ts'
+import {
+  byPosition,
+  expiredBackups,
+  type KeepReason,
+  unexpiredBackups,
+} from './history/retention.ts'
 import {
   type BackupSelector,
   continuesIn,
@@ -39,11 +47,13 @@ import {
   select,
   takenBy,
   warningAbout,
-} from './selection.ts'
-import type { Targets } from './targets.ts'
-import type { TestRestores } from './test-restores.ts'
-import { invalidateUsage } from './usage.ts'
+} from './history/selection.ts'
+import { invalidateUsage } from './history/usage.ts'
+import { isoTime, type Retention, rulesOf } from './job-views.ts'
+import type { TestRestores } from './restoring/test-restores.ts'
+import type { Targets } from './targets/targets.ts'
 import type { Verifier, VerifyView } from './verifier.ts'
+import { backupStep } from './writing/backup-writer.ts'
 
 /** A backup in a target. The sizes, in bytes, are null if its manifest is damaged. */
 export interface BackupView extends BackupId {

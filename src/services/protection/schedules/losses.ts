@@ -10,7 +10,7 @@ import {
   unitsOf,
 } from '../../../state/schedules/records.ts'
 import { volumeById } from '../../../state/sites.ts'
-import { jobScheduleOf } from '../backups/retention.ts'
+import { jobScheduleOf } from '../backups/history/retention.ts'
 import { surplusSnapshots } from './plan.ts'
 
 /**

@@ -26,7 +26,7 @@ import {
 import { volumeById } from '../../../state/sites.ts'
 import { refuseLongLock } from '../../volume/snapshots/guards.ts'
 import { choosePolicy } from '../../volume/volumes.ts'
-import { findTarget, refuseUnfit } from '../backups/targets.ts'
+import { findTarget, refuseUnfit } from '../backups/targets/targets.ts'
 import { shortenedVolumes } from './losses.ts'
 import type { CoverageSchema } from './schemas.ts'
 import { refuseTooManySnapshots } from './snapshot-budget.ts'

@@ -22,7 +22,7 @@ import {
 import { refuseScheduledSnapshot } from '../../cluster/capacity/space-limits.ts'
 import { newIdentity } from '../../volume/snapshots/cut.ts'
 import { readIndexUsage, refuseFullIndex } from '../../volume/snapshots/space.ts'
-import { backupSnapshot } from '../backups/queue.ts'
+import { backupSnapshot } from '../backups/writing/queue.ts'
 import type { SiteContext } from '../jobs/job.ts'
 import { type Capture, lockOf, planSchedules } from './plan.ts'
 

@@ -1,0 +1,126 @@
+// The job that rebuilds a lost cluster in this one (docs/internals/backups.md). It keeps the request and its
+// progress in the cluster state. `SiteContext.restoreCluster` does the work, as a client of this peer's
+// API.
+import { ShoalError } from '../../../../common/errors.ts'
+import { systemRandom } from '../../../../common/random.ts'
+import type { DocumentWrite } from '../../../../data/command.ts'
+import type { ClusterState } from '../../../../data/state.ts'
+import {
+  type ClusterRestoreProgress,
+  type ClusterRestoreRecord,
+  type ClusterRestoreRequest,
+  clusterRestoreId,
+  clusterRestores,
+  latestRestore,
+} from '../../../../state/documents/cluster-restore.ts'
+import { ownSchedules, scheduleWrites } from '../../../../state/schedules/records.ts'
+import type { Job, SiteContext } from '../../jobs/job.ts'
+import { withheldSchedules } from '../format/settings.ts'
+import { findTarget } from '../targets/targets.ts'
+
+/**
+ * The limits on the problems that the record of a rebuild lists. They keep the record within the
+ * size of a document.
+ */
+const problemsMax = 40
+const textLengthMax = 400
+
+/** Returns whether the job of a rebuild has work. */
+export function isUnderWay({ state }: ClusterRestoreRecord): boolean {
+  return state === 'running' || state === 'stalled'
+}
+
+/** The service for the rebuild of a cluster. */
+export class ClusterRestores {
+  readonly #context: SiteContext
+
+  constructor(context: SiteContext) {
+    this.#context = context
+  }
+
+  /**
+   * Starts a rebuild, or continues it with these options.
+   * @throws ShoalError `not_found` for the target; `busy` while another cluster is being rebuilt.
+   */
+  async start(request: ClusterRestoreRequest): Promise<ClusterRestoreRecord> {
+    const progress: ClusterRestoreProgress = { state: 'running', done: 0, total: 0, problems: [] }
+    const record = { id: systemRandom.hex(8), request, ...progress, error: null }
+    await this.#context.cluster.change(
+      clusterRestores.edit(latestRestore, (old, state) => {
+        findTarget(state, request.target)
+        const isSame =
+          old?.request.target === request.target && old.request.cluster === request.cluster
+        if (!old || isSame || !isUnderWay(old)) return record
+        throw new ShoalError('busy', `another rebuild from ${old.request.target} is running`, {
+          next: `wait for it, or end it: shoal task cancel ${clusterRestoreId}`,
+        })
+      }),
+    )
+    return record
+  }
+
+  /** Returns the latest rebuild, or undefined if there was none or it was cancelled. */
+  async latest(): Promise<ClusterRestoreRecord | undefined> {
+    return clusterRestores.get(await this.#context.cluster.state(), latestRestore)
+  }
+
+  /** Forgets the rebuild. The restores that it has started continue. */
+  async cancel(): Promise<void> {
+    await this.#context.cluster.change(clusterRestores.edit(latestRestore, () => undefined))
+  }
+
+  jobs(state: ClusterState): Job[] {
+    const { cluster, restoreCluster } = this.#context
+    const record = clusterRestores.get(state, latestRestore)
+    if (!record || !isUnderWay(record) || !restoreCluster) return []
+    // An attempt of an earlier request must not change the record of a later one.
+    const withFields = (old: ClusterRestoreRecord | undefined, fields: object) =>
+      old?.id === record.id ? { ...old, ...fields } : old
+    const save = async (progress: ClusterRestoreProgress) => {
+      const problems = progress.problems
+        .slice(0, problemsMax)
+        .map(one => ({ ...one, why: one.why.slice(0, textLengthMax).toWellFormed() }))
+      const fields = { ...progress, problems, error: null }
+      await cluster.change(clusterRestores.edit(latestRestore, old => withFields(old, fields)))
+    }
+    const job: Job = {
+      id: clusterRestoreId,
+      kind: 'rebuild',
+      destination: record.request.target,
+      dueMs: 0,
+      version: record.id,
+      status: { progress: null, error: record.error },
+      report: async ({ error }) => {
+        const now = await cluster.state()
+        const next = withFields(clusterRestores.get(now, latestRestore), { error })
+        return {
+          type: 'write_documents',
+          writes: [clusterRestores.write(now, latestRestore, next)],
+        }
+      },
+      run: async ({ signal }) => {
+        if (record.request.take_over) await this.#releaseSchedules()
+        await restoreCluster(record.request, save, signal)
+      },
+    }
+    return [job]
+  }
+
+  /** Gives the volumes that a rehearsal has restored their backup schedules. Idempotent. */
+  async #releaseSchedules(): Promise<void> {
+    const { cluster } = this.#context
+    for (const key of withheldSchedules.all(await cluster.state()).keys())
+      await cluster.change(state => releaseWrites(state, key))
+  }
+}
+
+function releaseWrites(state: ClusterState, key: string): DocumentWrite[] {
+  const withheld = withheldSchedules.get(state, key)
+  // The volume may have been purged meanwhile.
+  if (!withheld) return []
+  const owner = Number(key)
+  const isReplaced = ownSchedules(state, owner).some(one => one.target === withheld.target)
+  const hasTarget = state.sites.targets.some(one => one.name === withheld.target)
+  const writes = hasTarget && !isReplaced ? scheduleWrites(state, { ...withheld, owner }) : []
+  return [withheldSchedules.write(state, key, undefined), ...writes]
+}

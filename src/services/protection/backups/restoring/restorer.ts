@@ -1,0 +1,315 @@
+// The job that restores a backup into a volume. It records its position in the cluster state, from which
+// any peer can resume. An existing volume is saved in a snapshot first, and cleared where it differs from
+// the backup (docs/internals/backups.md).
+
+import { ShoalError, toShoalError } from '../../../../common/errors.ts'
+import { mutant } from '../../../../common/mutants.ts'
+import { timeStamp } from '../../../../common/names.ts'
+import { whileTicking } from '../../../../common/ticking.ts'
+import { formatSize } from '../../../../common/units.ts'
+import type { Command, RestoreStep } from '../../../../data/command.ts'
+import type { ClusterState, PlannedSnapshot, RestoreJobRecord } from '../../../../data/state.ts'
+import { unwrap } from '../../../../native.ts'
+import { interruptsCopy, startCopy } from '../../../../state/documents/accepted-loss.ts'
+import { canonicalName } from '../../../../state/exports/held-names.ts'
+import {
+  restoreJobId,
+  snapshotWith,
+  verifyDueMs,
+  verifyJobId,
+  volumeById,
+} from '../../../../state/sites.ts'
+import { Compression } from '../../../volume/compression.ts'
+import { readIndexUsage, refuseFullIndex } from '../../../volume/snapshots/space.ts'
+import type { Limit } from '../../jobs/bandwidth.ts'
+import {
+  type Attempt,
+  awaitSealed,
+  inBackground,
+  type Job,
+  jobExport,
+  type SiteContext,
+} from '../../jobs/job.ts'
+import type { Placement } from '../../jobs/queues.ts'
+import { type Archive, type Chain, linksOf } from '../format/archive.ts'
+import { type BackupId, fullName } from '../format/layout.ts'
+import { boundsOf, clip, type Range } from '../format/ranges.ts'
+import { DamageLog } from '../history/damage.ts'
+import { inheritLineage } from '../history/lineages.ts'
+import type { Targets } from '../targets/targets.ts'
+import { type Comparison, differingRanges } from './differences.ts'
+import { Replay } from './replay.ts'
+import { noteRestored } from './restore-task.ts'
+import { digestOf } from './test-restores.ts'
+
+const checkpointMs = 3_000
+
+/** Returns the command that applies a step to the restore of a volume. */
+export function restoreStep(volume: number, change: RestoreStep): Command {
+  return { type: 'change_restore', volume, change }
+}
+
+/** Returns the error for a backup that cannot be restored completely. */
+export function damagedError(name: string, why: string, first = ''): ShoalError {
+  return new ShoalError('would_lose_data', `backup ${name} is damaged`, {
+    why,
+    next: `${first}restore another backup, or what is left of this one: shoal backup restore ${name} NEW --skip-damaged`,
+  })
+}
+
+/**
+ * Checks that a backup is not known to restore the wrong data.
+ * @throws ShoalError `would_lose_data` if the backup, or one that it builds on, has failed a test restore.
+ */
+export async function refuseWrongContent(
+  archive: Archive,
+  id: BackupId,
+  chain: Chain,
+): Promise<void> {
+  const ends = new Map(linksOf(chain).map(({ at }) => [`${at.volume}/${at.chain}`, at]))
+  for (const end of ends.values()) {
+    const notes = [...(await archive.notesOf(end))].filter(([sequence]) => sequence <= end.sequence)
+    if (notes.some(([, texts]) => texts.includes('differs')))
+      throw damagedError(fullName(archive.name, id), 'a test restore has given the wrong content')
+  }
+}
+
+/** Says what an incomplete chain lacks. */
+export function describeDamage(chain: Chain): string {
+  const { sequence, manifest, gaps } = linksOf(chain).find(
+    link => !link.manifest || link.gaps.length > 0,
+  )!
+  if (sequence < 0) return 'the backup of its image, on which it builds, lacks objects'
+  if (!manifest)
+    return `the manifest at position ${sequence} of its chain is missing, unreadable or disputed`
+  return `${manifest.snapshot} lacks the objects for ${formatSize(gaps[0]![1])} at byte ${gaps[0]![0]}`
+}
+
+/** Returns the restores that end or are cancelled together with `job`, including itself. */
+export function jointRestores({ sites }: ClusterState, job: RestoreJobRecord): RestoreJobRecord[] {
+  if (!job.in_place || job.is_done) return [job]
+  const { name } = job.in_place.saved
+  return sites.restores.filter(one => !one.is_done && one.in_place?.saved.name === name)
+}
+
+/**
+ * Returns whether a restore has written its whole chain. A member of a group marks that with a
+ * position beyond its chain, and then waits for the others.
+ */
+function isApplied({ position, source }: RestoreJobRecord): boolean {
+  return position[0] > source.sequence
+}
+
+/** Returns where a restore runs. */
+export function restorePlacement(job: RestoreJobRecord): Placement {
+  return { id: restoreJobId(job), kind: 'restore', destination: job.source.target }
+}
+
+/** Returns the limits of a restore. Only a test restore during a periodic verification has one. */
+function limitsOf(state: ClusterState, { source }: RestoreJobRecord): Limit[] {
+  const verification = state.sites.verifications.find(one => one.target === source.target)
+  if (!source.digest || !verification?.schedule.restores) return []
+  const isRunning = verifyDueMs(state, verification) <= state.time_ms
+  return isRunning ? [{ key: verifyJobId(source.target), rate: verification.schedule.limit }] : []
+}
+
+/** Plans and runs the restores. */
+export class Restorer {
+  readonly #context: SiteContext
+  readonly #targets: Targets
+
+  constructor(context: SiteContext, targets: Targets) {
+    this.#context = context
+    this.#targets = targets
+  }
+
+  jobs(state: ClusterState): Job[] {
+    const { sites } = state
+    const endsGroup = (job: RestoreJobRecord) => {
+      const members = jointRestores(state, job)
+      return members[0] === job && members.every(isApplied)
+    }
+    return sites.restores
+      .filter(job => !job.is_done && (!isApplied(job) || endsGroup(job)))
+      .map(job => ({
+        ...restorePlacement(job),
+        urgency: { bytes: volumeById(state, job.volume).size_bytes },
+        volume: job.volume,
+        dueMs: 0,
+        limits: limitsOf(state, job),
+        version: JSON.stringify([
+          limitsOf(state, job),
+          sites.targets.find(one => one.name === job.source.target)?.sealed,
+        ]),
+        status: job.status,
+        report: status => restoreStep(job.volume, { step: 'report', status }),
+        run: attempt =>
+          isApplied(job)
+            ? this.#endGroup(jointRestores(state, job), attempt)
+            : this.#run(job, attempt),
+      }))
+  }
+
+  /** Releases all volumes of a group in one batch. Only the newest attempt may end a restore. */
+  async #endGroup(members: readonly RestoreJobRecord[], { signal }: Attempt): Promise<void> {
+    const { cluster, sessions } = this.#context
+    const archive = await this.#targets.open(members[0]!.source.target)
+    await sessions.run(signal, async transfer => {
+      const opened = jobExport(this.#context, transfer)
+      for (const { volume, source } of members) {
+        await cluster.change(restoreStep(volume, { step: 'open', export: opened }))
+        await inheritLineage(cluster, archive, source, volume)
+      }
+      const ends = members.map(({ volume, position, missing }) =>
+        restoreStep(volume, { step: 'advance', transfer, position, missing, is_done: true }),
+      )
+      await cluster.change(state => [...ends, ...noteRestored(state, members)])
+    })
+  }
+
+  /** Runs one attempt of a restore. A test restore that cannot succeed gives its space back at once. */
+  async #run(job: RestoreJobRecord, attempt: Attempt): Promise<void> {
+    try {
+      await this.#restore(job, attempt)
+    } catch (thrown) {
+      const { code, message, why } = toShoalError(thrown)
+      if (!job.source.digest || (code !== 'would_lose_data' && code !== 'no_space')) throw thrown
+      await this.#endTest(job, why ? `${message}: ${why}` : message)
+    }
+  }
+
+  async #endTest({ volume, source }: RestoreJobRecord, failure: string | null): Promise<void> {
+    const { cluster } = this.#context
+    const what = `the test restore of ${fullName(source.target, source)}`
+    await cluster.change({
+      type: 'record_event',
+      severity: failure ? 'warn' : 'info',
+      code: failure ? 'test_restore_failed' : 'test_restore_passed',
+      subject: `backup target ${source.target}`,
+      message: failure ? `${what} has failed: ${failure.slice(0, 250)}` : `${what} has passed`,
+    })
+    await cluster.change(restoreStep(volume, { step: 'cancel' }))
+  }
+
+  /** Takes a snapshot of a restore in place, unless an earlier attempt has. */
+  async #takeSnapshot(
+    volume: number,
+    { identity }: PlannedSnapshot,
+    step: RestoreStep,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { cluster } = this.#context
+    await cluster.catchUp()
+    const state = await cluster.state()
+    const record = volumeById(state, volume)
+    if (snapshotWith(record, identity)) return
+    refuseFullIndex(state, record.policy, await readIndexUsage(cluster))
+    await awaitSealed(cluster, await cluster.change(restoreStep(volume, step)), signal)
+  }
+
+  async #restore({ volume, source, in_place }: RestoreJobRecord, attempt: Attempt): Promise<void> {
+    const { cluster, sessions, socketPath } = this.#context
+    const archive = await this.#targets.open(source.target)
+    const chain = await archive.chain(source)
+    await new DamageLog(cluster, archive).addGaps(source, chain)
+    if (in_place) await this.#takeSnapshot(volume, in_place.saved, { step: 'save' }, attempt.signal)
+    await sessions.run(attempt.signal, async transfer => {
+      await cluster.change(
+        restoreStep(volume, { step: 'open', export: jobExport(this.#context, transfer) }),
+      )
+      // No earlier attempt can advance any more, so this position is the final one.
+      const state = await cluster.state()
+      const job = structuredClone(state.sites.restores.find(one => one.volume === volume)!)
+      const name = canonicalName(volumeById(state, volume))
+      const progress = (is_done: boolean) => {
+        const { position, missing } = job
+        return restoreStep(volume, { step: 'advance', transfer, position, missing, is_done })
+      }
+      const advance = (is_done: boolean) => cluster.change(progress(is_done))
+      if (interruptsCopy(state, [volume])) {
+        Object.assign(job, { position: [0, 0], missing: [] })
+        await cluster.change([startCopy(state, [volume]), progress(false)])
+      }
+      const target = { socket: socketPath, name }
+      await whileTicking(
+        checkpointMs,
+        () => advance(false),
+        () => this.#writeData({ state, archive, chain, job, target }, attempt),
+      )
+      await this.#refuseInterrupted(volume)
+      if (jointRestores(state, job).length > 1) {
+        job.position = [source.sequence + 1, 0]
+        return void (await advance(false))
+      }
+      if (in_place?.result) {
+        // The next attempt must know the missing ranges of a snapshot that exists.
+        await advance(false)
+        await this.#takeSnapshot(
+          volume,
+          in_place.result,
+          { step: 'seal', transfer },
+          attempt.signal,
+        )
+      }
+      if (!source.digest && !in_place?.result)
+        await inheritLineage(cluster, archive, source, volume)
+      if (!source.digest)
+        return void (await cluster.change(now => [progress(true), ...noteRestored(now, [job])]))
+      await advance(false)
+      await this.#compare({ state, archive, chain, job, target }, attempt)
+    })
+  }
+
+  /** Ends a test restore by comparing its volume with the digest of the backup's snapshot. */
+  async #compare({ archive, job, target }: Comparison, { signal }: Attempt): Promise<void> {
+    const { cluster } = this.#context
+    const { source } = job
+    if ((await digestOf(target, signal)) !== source.digest) {
+      await this.#refuseInterrupted(job.volume)
+      await new DamageLog(cluster, archive).add(source, 'differs')
+      throw damagedError(fullName(source.target, source), 'its content differs from its snapshot')
+    }
+    await archive.notes.stamp(source, 'restored', timeStamp(await cluster.nowMs()))
+    await this.#endTest(job, null)
+  }
+
+  /** Fails the attempt if an accepted loss may have taken some of its writes. The next one starts again. */
+  async #refuseInterrupted(volume: number): Promise<void> {
+    const { cluster } = this.#context
+    await cluster.catchUp()
+    if (interruptsCopy(await cluster.state(), [volume]))
+      throw new ShoalError('conflict', 'data was given up during the restore, so it starts again')
+  }
+
+  /** Updates the position and the missing ranges in the job of `restore`. */
+  async #writeData(restore: Comparison, attempt: Attempt): Promise<void> {
+    const { cluster } = this.#context
+    const { state, archive, chain, job, target } = restore
+    const { source } = job
+    const volume = volumeById(state, job.volume)
+    const refuseUnlessSkipping = (why: string) => {
+      const first = `run "shoal backup cancel ${volume.name}"; then `
+      if (!source.skips_damage) throw damagedError(fullName(source.target, source), why, first)
+    }
+    if (!chain.isComplete) refuseUnlessSkipping(describeDamage(chain))
+    const everything: Range = [0, volume.size_bytes]
+    const differing = job.in_place ? await differingRanges(restore, attempt) : null
+    const wanted = clip(differing ?? [everything], everything)
+    // A full backup has no records for its holes.
+    let needsClearing = Boolean(job.in_place) && job.position.every(at => at === 0)
+    if (mutant('RestoreKeepsOldData')) needsClearing = false
+    if (needsClearing)
+      await inBackground(attempt.signal, null, async one =>
+        unwrap(await one.clear(target, wanted.map(boundsOf))),
+      )
+    const damage = new DamageLog(cluster, archive)
+    const compression = new Compression(cluster)
+    const compress = () => compression.catchUp(volume.id, attempt.signal)
+    // A new volume that was created as a clone has the image already.
+    const links = volume.parent && !job.in_place ? chain.links : linksOf(chain)
+    await new Replay({ ...restore, links, damage, attempt, compress, refuseUnlessSkipping }).run(
+      wanted,
+    )
+    await compression.finish(volume.id, attempt.signal)
+  }
+}

@@ -1,0 +1,56 @@
+// Guards a target in a directory against being unmounted while a job uses it. An empty mount point would
+// otherwise read as lost objects, and would take the rest of a backup onto the system disk.
+import { type BackupObject, native, type UploadContent } from '../../../../native.ts'
+import type { Bucket, DirectoryBucket, ObjectEntry } from '../format/bucket.ts'
+import { markerKey, unmarkedError } from '../format/marker.ts'
+
+/**
+ * The directory of a target that has been added. Its methods throw `unavailable` while the directory has
+ * neither a marker nor manifests. They check that before a write, and after any result that depends on
+ * the absence of a file.
+ */
+export class MountedDirectory implements Bucket {
+  readonly #name: string
+  readonly #directory: DirectoryBucket
+
+  /** `name` is that of the target. */
+  constructor(name: string, directory: DirectoryBucket) {
+    this.#name = name
+    this.#directory = directory
+  }
+
+  async put(key: string, object: BackupObject, content: UploadContent): Promise<void> {
+    await this.#requireMounted()
+    await this.#directory.put(key, object, content)
+  }
+
+  async get(key: string, object: BackupObject): Promise<boolean> {
+    const isFound = await this.#directory.get(key, object)
+    if (!isFound) await this.#requireMounted()
+    return isFound
+  }
+
+  async list(prefix: string): Promise<ObjectEntry[]> {
+    const entries = await this.#directory.list(prefix)
+    await this.#requireMounted()
+    return entries
+  }
+
+  async folders(prefix: string): Promise<string[]> {
+    const names = await this.#directory.folders(prefix)
+    await this.#requireMounted()
+    return names
+  }
+
+  async delete(key: string): Promise<undefined> {
+    await this.#directory.delete(key)
+    await this.#requireMounted()
+  }
+
+  async #requireMounted(): Promise<void> {
+    if (await this.#directory.get(markerKey, new (native().BackupObject)(null, null))) return
+    // A target that has only lost its marker can still be restored from.
+    if ((await this.#directory.folders('')).includes('manifests')) return
+    throw unmarkedError(this.#name)
+  }
+}

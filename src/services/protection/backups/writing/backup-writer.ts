@@ -1,0 +1,514 @@
+// The job that backs a volume up (docs/internals/formats/backup-target.md). It starts the next queued
+// snapshot, chooses a chain, uploads the parts that the target lacks, writes the manifest, and
+// applies the retention. The target itself records how far an interrupted attempt has come.
+
+import { ShoalError, toShoalError } from '../../../../common/errors.ts'
+import { invariant } from '../../../../common/invariant.ts'
+import { scheduleLabel } from '../../../../common/labels.ts'
+import { mutant } from '../../../../common/mutants.ts'
+import type { BackupStep, Command } from '../../../../data/command.ts'
+import {
+  type BackupJobRecord,
+  type BackupRun,
+  type ClusterState,
+  isActive,
+  isEncrypted,
+  type SnapshotRecord,
+} from '../../../../data/state.ts'
+import {
+  backupJobs,
+  hasWork,
+  queuedBackupOf,
+  queuedSnapshots,
+  unfinishedSnapshots,
+} from '../../../../state/backup-queue.ts'
+import { Consistency } from '../../../../state/consistency.ts'
+import { LossRecorder, precedesAcceptedLoss } from '../../../../state/documents/accepted-loss.ts'
+import { projectLookup } from '../../../../state/documents/projects.ts'
+import {
+  backupSchedulesIn,
+  type NamedSchedule,
+  scheduleKey,
+} from '../../../../state/schedules/records.ts'
+import { shortBackupSchedule } from '../../../../state/schedules/short-forms.ts'
+import { backupJobId, reservedVolumes, snapshotWith, volumeById } from '../../../../state/sites.ts'
+import { chainOf } from '../../../volume/transfers/stream-ends.ts'
+import type { Limit } from '../../jobs/bandwidth.ts'
+import {
+  type Attempt,
+  awaitSealed,
+  type Job,
+  type SiteContext,
+  type Span,
+  withSnapshot,
+} from '../../jobs/job.ts'
+import { explainLostData, shouldReplaceSnapshot } from '../../jobs/lost-data.ts'
+import type { Placement } from '../../jobs/queues.ts'
+import type { Archive } from '../format/archive.ts'
+import { type Entry, isConfirmed } from '../format/catalog.ts'
+import {
+  type BackupId,
+  clusterTag,
+  type ImageBackup,
+  idOf,
+  isDamageNote,
+  isFrom,
+  type Manifest,
+  nextChain,
+  type PartDigests,
+  writerOf,
+} from '../format/layout.ts'
+import { settingsOf } from '../format/settings.ts'
+import {
+  checkImage,
+  claimImage,
+  findImage,
+  originName,
+  withoutWaitingClones,
+} from '../history/clone-backups.ts'
+import { DamageLog, damagedIn } from '../history/damage.ts'
+import {
+  expireBackups,
+  type NewBackup,
+  protectBackups,
+  retentionOf,
+  schedulesIn,
+} from '../history/expiry.ts'
+import { formerBackups } from '../history/history.ts'
+import { originOfVolume } from '../history/lineages.ts'
+import { missingBackup } from '../history/missing.ts'
+import { knownCatalog } from '../history/pins.ts'
+import { mayGrow, type RetentionRules } from '../history/retention.ts'
+import { checkReuse } from '../history/reused-names.ts'
+import type { Targets } from '../targets/targets.ts'
+import { noteBackedUp } from './backup-task.ts'
+import { queueBackups } from './queue.ts'
+import { type Stored, upload } from './upload.ts'
+
+/**
+ * The most parts that a manifest lists, which bounds it to about 100 MiB. That many parts hold up
+ * to 30 TiB.
+ */
+const listedPartsMax = 1_000_000
+
+/** Returns the command that applies a step to a backup job. */
+export function backupStep(
+  { volume, target }: Pick<BackupJobRecord, 'volume' | 'target'>,
+  change: BackupStep,
+): Command {
+  return { type: 'change_backup', volume, target, change }
+}
+
+/** Returns whether the volume of a job is in the recycle bin, or is `reserved` by a mirror or a restore. */
+export function isSuspended(
+  state: ClusterState,
+  job: BackupJobRecord,
+  reserved: Set<number>,
+): boolean {
+  return !isActive(volumeById(state, job.volume)) || reserved.has(job.volume)
+}
+
+/** Returns the limits of a job. That of a request replaces those of the schedules, and covers its group. */
+function limitsOf({ current }: BackupJobRecord, schedules: readonly NamedSchedule[]): Limit[] {
+  if (current?.request.limit) return [{ key: current.name, rate: current.request.limit }]
+  return schedules.flatMap(one =>
+    one.limit === null ? [] : { key: `schedule ${scheduleKey(one)}`, rate: one.limit },
+  )
+}
+
+/**
+ * Returns where a job with these `schedules` runs. One peer runs all of a target's jobs that have a
+ * limit.
+ */
+export function placementOf(job: BackupJobRecord, schedules: readonly NamedSchedule[]): Placement {
+  let sharesRunner = limitsOf(job, schedules).length > 0
+  if (mutant('LimitPerPeer')) sharesRunner = false
+  const runnerKey = sharesRunner ? `target-${job.target}` : undefined
+  return { id: backupJobId(job), kind: 'backup', destination: job.target, runnerKey }
+}
+
+/** Plans and runs the backup jobs. */
+export class BackupWriter {
+  readonly #context: SiteContext
+  readonly #targets: Targets
+
+  constructor(context: SiteContext, targets: Targets) {
+    this.#context = context
+    this.#targets = targets
+  }
+
+  jobs(state: ClusterState): Job[] {
+    const reserved = reservedVolumes(state)
+    const schedulesOf = backupSchedulesIn(state)
+    const due = backupJobs(state).filter(
+      job => hasWork(state, job) && !isSuspended(state, job, reserved),
+    )
+    return withoutWaitingClones(state, due).map(job => this.#jobOf(state, job, schedulesOf(job)))
+  }
+
+  #jobOf(state: ClusterState, job: BackupJobRecord, schedules: NamedSchedule[]): Job {
+    const { current, target } = job
+    const volume = volumeById(state, job.volume)
+    const unfinished = unfinishedSnapshots(state, job)
+    // The operator waits for a manual backup, whatever the schedules of its volume are. The backups
+    // of a volume are uploaded in order, so those before it are just as urgent.
+    const manual = unfinished.findLast(one => one.labels[scheduleLabel] === undefined)
+    const snapshot = manual ?? unfinished[0]
+    const timings = manual || !snapshot ? [] : schedules
+    const limits = limitsOf(job, schedules)
+    if (mutant('LimitPerVolume')) for (const limit of limits) limit.key += `/${volume.id}`
+    const rate = limits.length > 0 ? Math.min(...limits.map(one => one.rate)) : null
+    const sealed = state.sites.targets.find(one => one.name === target)?.sealed
+    return {
+      ...placementOf(job, schedules),
+      volume: volume.id,
+      limits,
+      urgency: {
+        sinceMs: snapshot?.created_ms ?? state.time_ms,
+        timings,
+        bytes: volume.size_bytes,
+      },
+      dueMs: 0,
+      version: JSON.stringify([current?.identity, limits, sealed]),
+      status: job.status,
+      report: status => backupStep(job, { step: 'report', status }),
+      run: attempt =>
+        current ? this.#write(job, current, rate, attempt) : this.#start(job, attempt.signal),
+    }
+  }
+
+  /** Makes the oldest queued snapshot the current run. */
+  async #start(job: BackupJobRecord, signal: AbortSignal): Promise<void> {
+    const { cluster } = this.#context
+    const [snapshot] = queuedSnapshots(await cluster.state(), job)
+    if (!snapshot) return this.#replaceSnapshot(job, signal)
+    if (snapshot.state === 'pending') {
+      // The schedule or the command that has begun the snapshot reports its failure.
+      const sealing = awaitSealed(cluster, { type: 'snapshots', group: snapshot.group }, signal)
+      return sealing.catch(() => signal.throwIfAborted())
+    }
+    const { identity, name } = snapshot
+    const { is_full, limit } = queuedBackupOf(snapshot)!
+    await cluster
+      .change([
+        // This fails if the snapshot has been deleted meanwhile, as a cancellation does.
+        { type: 'set_labels', volume: job.volume, snapshot: snapshot.id, changes: {} },
+        backupStep(job, { step: 'request', request: { is_full, limit } }),
+        backupStep(job, { step: 'start', identity, name }),
+      ])
+      .catch(async thrown => {
+        const state = await cluster.state()
+        if (queuedSnapshots(state, job).some(one => one.id === snapshot.id)) throw thrown
+      })
+  }
+
+  /** Queues a snapshot for the `request` of a job, which a run leaves behind if it loses its own. */
+  async #replaceSnapshot(planned: BackupJobRecord, signal: AbortSignal): Promise<void> {
+    const { cluster } = this.#context
+    await cluster.catchUp()
+    const state = await cluster.state()
+    const job = state.sites.backups.find(one => backupJobId(one) === backupJobId(planned))
+    if (!job?.request || queuedSnapshots(state, job).length > 0) return
+    const request = { ...job.request, target: job.target, freeze: false }
+    await queueBackups(this.#context, [volumeById(state, job.volume)], request, signal)
+  }
+
+  /**
+   * Writes one backup to its target. `limit` is the lowest of the job's limits, in bytes per
+   * second.
+   */
+  async #write(
+    job: BackupJobRecord,
+    run: BackupRun,
+    limit: number | null,
+    attempt: Attempt,
+  ): Promise<void> {
+    const { cluster, clock } = this.#context
+    if (!(await this.#hasSnapshot(job, run))) return
+    const archive = await this.#targets.open(job.target)
+    const state = await cluster.state()
+    const all = await archive.backups(volumeById(state, job.volume).name)
+    const schedules = schedulesIn(state)(job)
+    // An earlier attempt may have completed the backup.
+    const isDone = (one: Entry) =>
+      one.manifest?.identity === run.identity && one.isSigned === archive.objects.signer.hasKey
+    let id: BackupId | undefined = all.find(one => one.snapshot === run.name && isDone(one))
+    if (!id) {
+      const planned = await planBackup(this.#context, job, archive, all, attempt.signal)
+      if (await this.#replacesAltered(job, run, planned.span)) return
+      // Its first manifest is damaged. With a second of that name, a deletion could hit the intact one.
+      if (all.some(one => one.snapshot === run.name && one.chain !== planned.id.chain))
+        return this.#startOver(job, run)
+      const { volume, to } = planned.span
+      const stored = await withSnapshot(this.#context, planned.span, attempt.signal, source =>
+        upload({ archive, source, limit, clock, ...planned }, attempt),
+      ).catch(async thrown => {
+        const everyMs = Math.min(...schedules.map(one => one.every_ms))
+        const timing = { ageMs: (await cluster.nowMs()) - run.started_ms, everyMs }
+        if (shouldReplaceSnapshot(await cluster.state(), volume, thrown, timing))
+          await this.#startOver(job, run)
+        const restart = `run "shoal backup cancel ${volume.name}", and back it up again`
+        throw await explainLostData(cluster, volume, thrown, restart)
+      })
+      await cluster.catchUp()
+      if (await this.#replacesAltered(job, run, planned.span)) return
+      id = planned.id
+      await checkStored(archive, id, to, stored.parts)
+      if (planned.image && id.sequence === 0)
+        await checkImage(await cluster.state(), archive, planned.image, volume.id)
+      const previous = predecessorsOf(id, await archive.backups(id.volume))
+      const manifest = { ...manifestOf(state, job, planned, stored), previous }
+      if (await new Consistency(cluster).confirmed(volume.id, to.id)) manifest.frozen = true
+      attempt.signal.throwIfAborted()
+      await archive.manifests.put(manifest)
+      if (id.sequence === 0) await this.#reportMissing(state, job, archive)
+    }
+    // A target that refuses deletions must still get backups.
+    await archive.notes.removeReceipts(id).catch(() => undefined)
+    const newest = { ...idOf(id), of: volumeById(state, job.volume) }
+    // The schedules may have changed during the upload. A first one applies from the next backup on.
+    const now = await cluster.state()
+    const current = now.sites.backups.find(one => backupJobId(one) === backupJobId(job)) ?? job
+    await protectBackups(cluster, archive, newest, retentionOf(now, current))
+    if (schedules.length > 0 && schedulesIn(now)(current).length > 0)
+      await this.#expire(retentionOf(now, current), archive, newest)
+    // The backup is complete, and the next one repeats a check that has failed.
+    await checkReuse(cluster, archive, { id: job.volume, name: id.volume }).catch(() => undefined)
+    const finish = backupStep(job, { step: 'finish', identity: run.identity })
+    await cluster.change(latest => [finish, ...noteBackedUp(latest, job)])
+  }
+
+  /**
+   * Returns whether the snapshot of a backup run exists. Returns false if the run has ended, or
+   * starts over because release 1.2 had not taken its snapshot yet.
+   */
+  async #hasSnapshot(job: BackupJobRecord, run: BackupRun): Promise<boolean> {
+    const { identity } = run
+    const { cluster } = this.#context
+    await cluster.catchUp()
+    const state = await cluster.state()
+    // A peer that was cut off may have planned a run that another has finished since.
+    if (state.sites.backups.every(one => one.current?.identity !== identity)) return false
+    if (snapshotWith(volumeById(state, job.volume), identity)) return true
+    await this.#startOver(job, run)
+    return false
+  }
+
+  /**
+   * Starts a run over if an accepted loss may have altered its snapshot, and returns whether it has. Such a
+   * backup could mix the data from before and after the loss.
+   */
+  async #replacesAltered(job: BackupJobRecord, run: BackupRun, { to }: Span): Promise<boolean> {
+    const { cluster } = this.#context
+    const state = await cluster.state()
+    if (!precedesAcceptedLoss(state, job.volume, to.id)) return false
+    // The operator may have cancelled the run.
+    if (state.sites.backups.every(one => one.current?.identity !== run.identity)) return true
+    await new LossRecorder(cluster).recordRecovery()
+    await this.#startOver(job, run)
+    return true
+  }
+
+  /** Replaces the current run by one with another snapshot. */
+  async #startOver(job: BackupJobRecord, { identity, request }: BackupRun): Promise<void> {
+    const { cluster } = this.#context
+    const state = await cluster.state()
+    const volume = volumeById(state, job.volume)
+    const isManual = (one?: SnapshotRecord) => one !== undefined && queuedBackupOf(one)?.isManual
+    const steps: BackupStep[] = [{ step: 'cancel' }]
+    if (!isManual(snapshotWith(volume, identity))) steps.push({ step: 'request', request })
+    else if (!queuedSnapshots(state, job).some(isManual)) {
+      // The request in a job's record cannot state that it is manual, so its successor is queued first.
+      const successor = { ...request, target: job.target, freeze: false, isManual: true }
+      await queueBackups(this.#context, [volume], successor)
+    }
+    await cluster.change(steps.map(one => backupStep(job, one)))
+  }
+
+  /**
+   * Reports that the target no longer has a volume's previous backup. The new chain protects the
+   * volume again, but the operator must learn that its history may be gone.
+   */
+  async #reportMissing(state: ClusterState, job: BackupJobRecord, archive: Archive): Promise<void> {
+    const { name } = volumeById(state, job.volume)
+    const isListed = (one: BackupId) => one.snapshot === job.base?.name
+    if (!job.base || (await archive.backups(name)).some(isListed)) return
+    const backup = missingBackup(state, job, archive.name, await archive.backups(null))
+    if (backup === null) return
+    await this.#context.cluster.change({
+      type: 'record_event',
+      severity: 'warn',
+      code: 'backup_missing',
+      subject: `backup target ${archive.name}`,
+      message: `the previous backup ${backup} has disappeared, so a full one was taken`,
+    })
+  }
+
+  /**
+   * Deletes the backups that the retention no longer keeps. A failure is only reported, because a
+   * target that refuses deletions must still get backups.
+   */
+  async #expire(rules: RetentionRules[], archive: Archive, newest: NewBackup): Promise<void> {
+    const { cluster } = this.#context
+    try {
+      await expireBackups(cluster, archive, newest, rules)
+    } catch (thrown) {
+      const message = `old backups of ${newest.volume} in ${archive.name} were not deleted: ${toShoalError(thrown).message}`
+      await cluster.change({
+        type: 'record_event',
+        severity: 'warn',
+        code: 'backup_retention_failed',
+        subject: `backup target ${archive.name}`,
+        message: message.slice(0, 340),
+      })
+    }
+  }
+}
+
+/** The place and the content of a backup. The chain of a clone may build on the backup of its `image`. */
+interface PlannedBackup {
+  id: BackupId
+  span: Span
+  image?: ImageBackup | undefined
+}
+
+function manifestOf(
+  state: ClusterState,
+  job: BackupJobRecord,
+  { id, span: { volume, from, to }, image }: PlannedBackup,
+  { stored_bytes, data_bytes, parts, changes_sha256 }: Stored,
+): Manifest {
+  invariant(
+    (id.sequence === 0 && !image) === (from === null),
+    'only the first backup of a chain is full',
+  )
+  const groupSize = queuedBackupOf(to)?.groupSize ?? 1
+  const isScheduled = schedulesIn(state)(job).length > 0 || job.schedule !== null
+  const retention = isScheduled ? retentionOf(state, job) : []
+  const project = projectLookup(state)(volume.name)
+  return {
+    format: image ? 2 : 1,
+    ...id,
+    identity: to.identity,
+    from: from?.identity ?? null,
+    image,
+    size: to.size_bytes,
+    block_size: volume.block_size as 512 | 4096,
+    taken_at: new Date(to.created_ms).toISOString(),
+    cluster: state.name,
+    stored_bytes,
+    ...(isEncrypted(volume) && { volume_encrypted: true }),
+    settings: settingsOf(state, volume, shortBackupSchedule(state, job) ?? job.schedule),
+    ...(retention.length > 0 && { retention }),
+    ...(groupSize > 1 && { group_size: groupSize }),
+    manual: queuedBackupOf(to)?.isManual ?? false,
+    volume_id: volume.id,
+    snapshot_id: to.id,
+    incarnation: state.incarnation,
+    lineage: originOfVolume(state, volume).lineage,
+    volume_created_at: new Date(volume.created_ms).toISOString(),
+    ...(project && { project: { name: project.name, id: project.id } }),
+    data_bytes,
+    ...(Object.keys(parts).length <= listedPartsMax && { parts }),
+    changes_sha256,
+  }
+}
+
+/** Returns the last backup of each other chain of the same cluster. Each leads to those before it. */
+function predecessorsOf(id: BackupId, all: readonly Entry[]): Omit<BackupId, 'volume'>[] {
+  const isListed = (one: Entry) =>
+    isConfirmed(one) && one.chain !== id.chain && writerOf(one.chain) === writerOf(id.chain)
+  const ends = new Map(all.filter(isListed).map(one => [one.chain, one]))
+  return [...ends.values()].map(({ chain, sequence, snapshot }) => ({ chain, sequence, snapshot }))
+}
+
+/**
+ * Continues the chain that ends in the job's base if it is this cluster's newest, intact, young and small.
+ * Otherwise it starts one, as it does after an accepted loss. In a target with a key, a backup builds only on
+ * signed ones.
+ */
+async function planBackup(
+  context: SiteContext,
+  job: BackupJobRecord,
+  archive: Archive,
+  all: Entry[],
+  signal: AbortSignal,
+): Promise<PlannedBackup> {
+  const { cluster } = context
+  const state = await cluster.state()
+  const run = job.current!
+  const volume = volumeById(state, job.volume)
+  const to = snapshotWith(volume, run.identity)
+  const isRunning = state.sites.backups.some(one => one.current?.identity === run.identity)
+  if (!isRunning) throw new ShoalError('conflict', `the backup of ${volume.name} was cancelled`)
+  invariant(to, 'a running backup holds its snapshot')
+  const from = chainOf(volume, to.layer).find(one => one.identity === job.base?.identity)
+  const own = all.filter(one => one.chain.includes(clusterTag(state.cluster_id)))
+  // A forged backup must neither end the chain nor move the names of the next ones.
+  const isDamagedBase = (one: Entry) =>
+    !one.manifest && !one.doubt && one.snapshot === job.base?.name
+  const last = own.findLast(one => isConfirmed(one) || isDamagedBase(one))
+  if (from && last && last.snapshot === job.base?.name && !run.request.is_full) {
+    const chain = await archive.chain(last, Infinity)
+    await new DamageLog(cluster, archive).addGaps(last, chain)
+    if (mutant('BaseUnchecked')) return continuing(last, run, { volume, from, to }, chain.image)
+    const isIntactLast = (one: Entry) => isFrom(one, last) && one.isIntact
+    const isDamaged =
+      !chain.isComplete ||
+      chain.isMarked ||
+      (chain.image && !(await knownCatalog(state, archive, last.volume)).some(isIntactLast)) ||
+      damagedIn(state, job.target).some(one => one.chain === last.chain) ||
+      [...(await archive.notesOf(last)).values()].flat().some(isDamageNote)
+    const isLast = chain.links.at(-1)!.identity === from.identity
+    const isTrusted = chain.links.every(one => one.isSigned === archive.objects.signer.hasKey)
+    const next = { nextMs: to.created_ms, gapMs: run.started_ms - job.base.started_ms }
+    const manifests = chain.links.map(one => one.manifest!)
+    // Release 2.0 has continued chains after a loss, so their first snapshot decides.
+    let isAltered = precedesAcceptedLoss(state, volume.id, manifests[0]?.snapshot_id ?? from.id)
+    if (mutant('BackupIgnoresLoss')) isAltered = false
+    const isSound = !isDamaged && !isAltered && isLast && isTrusted
+    if (isSound && mayGrow(manifests, next, schedulesIn(state)(job)))
+      return continuing(last, run, { volume, from, to }, chain.image)
+  }
+  const former = await formerBackups(state, archive, volume)
+  const earlier = [...former, ...all].filter(isConfirmed)
+  const startWith = (image?: ImageBackup) => {
+    const chain = nextChain(earlier, state.cluster_id, run, image)
+    return { volume: volume.name, chain, sequence: 0, snapshot: run.name }
+  }
+  const onImage = async () => {
+    const image = await findImage(context, archive, volume, signal)
+    if (!image) return undefined
+    await claimImage(archive, image, startWith(image), run.identity)
+    const origin = { ...to, name: originName, identity: image.identity }
+    return { id: startWith(image), span: { volume, from: origin, to }, image }
+  }
+  // Whatever is wrong with the image must not keep the clone from getting a backup.
+  const planned = run.request.is_full
+    ? undefined
+    : await onImage().catch(thrown => {
+        if (!(thrown instanceof ShoalError)) throw thrown
+      })
+  return planned ?? { id: startWith(), span: { volume, from: null, to } }
+}
+
+function continuing(last: Entry, run: BackupRun, span: Span, image?: ImageBackup): PlannedBackup {
+  return { id: { ...idOf(last), sequence: last.sequence + 1, snapshot: run.name }, span, image }
+}
+
+/**
+ * Checks that the target still has every part. A directory may have been unmounted during the upload,
+ * or another cluster may have deleted the backups of this name.
+ */
+async function checkStored(
+  archive: Archive,
+  id: BackupId,
+  to: SnapshotRecord,
+  parts: PartDigests,
+): Promise<void> {
+  await archive.marker.check(false)
+  if ((await archive.stored(id, to.identity, parts, to.size_bytes)).gaps.length === 0) return
+  throw new ShoalError('conflict', `objects have disappeared from backup target ${archive.name}`, {
+    next: 'check what else deletes objects there; the job uploads them again',
+  })
+}
