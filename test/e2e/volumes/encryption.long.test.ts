@@ -183,7 +183,8 @@ test('the old blocks wait for a disk that is down, also after a cancellation', a
   await qemuIo(await uriOf('slow'), 'write -P 0x71 0 2M')
   await demo.waitHealthy()
   await run('volume', 'set', 'slow', '--encrypt')
-  await demo.act('kill', 'p3')
+  // The command `demo kill` can start so slowly that p3 has begun to overwrite its blocks.
+  await demo.killAtOnce('p3')
   await until('the blocked task', async () => {
     const task = await api().call('task.show', { params: { id: 'convert-slow' } })
     return /overwriting.*is down/.test(task.message!)
