@@ -4,7 +4,7 @@ import { isActive, snapshotsOf, type VolumeRecord } from '../../../src/data/stat
 import { describe } from '../checks/backups.ts'
 import { StoredBackups } from '../checks/stored-backups.ts'
 import { type Change, SimBucket, type Version } from '../world/bucket.ts'
-import type { Cluster, Commit } from '../world/cluster.ts'
+import { type Cluster, type Commit, completedRestores } from '../world/cluster.ts'
 import { ageKey } from './backups.ts'
 import type { BoundCall, Remedy, Stage, Workload } from './stage.ts'
 
@@ -179,11 +179,13 @@ export class Clones implements Workload {
       this.#stage.world.fail('image-deleted', `${describe(orphan)} is listed, but lacks its base`)
   }
 
-  #followCommit(cluster: Cluster, { command, before, after }: Commit): void {
-    if (command.type !== 'change_restore' || command.change.step !== 'advance') return
-    if (!command.change.is_done) return
-    const { source } = before.sites.restores.find(one => one.volume === command.volume)!
-    const volume = after.volumes.find(one => one.id === command.volume)!
+  #followCommit(cluster: Cluster, commit: Commit): void {
+    for (const { id } of completedRestores(commit)) this.#checkRestored(cluster, id, commit)
+  }
+
+  #checkRestored(cluster: Cluster, id: number, { before, after }: Commit): void {
+    const { source } = before.sites.restores.find(one => one.volume === id)!
+    const volume = after.volumes.find(one => one.id === id)!
     const content = cluster.storage.content(after, volume)
     const { capture } = this.#stored.all.find(
       one => one.capture.name === source.snapshot && one.manifest.volume === source.volume,

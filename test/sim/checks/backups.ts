@@ -2,7 +2,7 @@
 // pins and locks, the choice of the newest, and the content of every restore.
 import { formatDuration } from '../../../src/common/duration.ts'
 import type { Change, Version } from '../world/bucket.ts'
-import type { Commit } from '../world/cluster.ts'
+import { type Commit, completedRestores } from '../world/cluster.ts'
 import type { Referee } from '../world/world.ts'
 import { type ClusterView, deadlineMs, type Ledger } from './ledger.ts'
 import { type StoredBackup, StoredBackups } from './stored-backups.ts'
@@ -85,11 +85,15 @@ export class BackupChecker {
   }
 
   /** Checks the content of a volume whose restore a commit has completed. */
-  followCommit(cluster: ClusterView, { command, before, after }: Commit): void {
-    if (command.type !== 'change_restore' || command.change.step !== 'advance') return
-    const { source, in_place } = before.sites.restores.find(one => one.volume === command.volume)!
-    if (!command.change.is_done || command.change.missing.length > 0 || in_place?.result) return
-    const volume = after.volumes.find(one => one.id === command.volume)!
+  followCommit(cluster: ClusterView, commit: Commit): void {
+    for (const { id, missing } of completedRestores(commit))
+      if (missing.length === 0) this.#checkRestored(cluster, id, commit)
+  }
+
+  #checkRestored(cluster: ClusterView, id: number, { before, after }: Commit): void {
+    const { source, in_place } = before.sites.restores.find(one => one.volume === id)!
+    if (in_place?.result) return
+    const volume = after.volumes.find(one => one.id === id)!
     const content = cluster.storage.content(after, volume)
     const { content: wanted, volume: origin } = this.stored.all.find(
       one => one.capture.name === source.snapshot && one.manifest.volume === source.volume,

@@ -60,8 +60,8 @@ export class Ledger {
   }
 
   /** Records the snapshots that a commit has sealed, and checks that equal identities have equal contents. */
-  follow(cluster: ClusterView, { command, after }: Commit): void {
-    if (command.type === 'step_time' && command.kind === 'correct') this.corrections++
+  follow(cluster: ClusterView, { commands, after }: Commit): void {
+    if (commands.some(one => one.type === 'step_time' && one.kind === 'correct')) this.corrections++
     for (const volume of after.volumes) {
       for (const { id, identity, name, layer } of snapshotsOf(volume)) {
         if (this.#seen.has(`${cluster.name}/${id}`)) continue

@@ -40,11 +40,11 @@ export class MirrorChecker {
     })
   }
 
-  followCommit(side: ClusterView, { command, before, after }: Commit): void {
+  followCommit(side: ClusterView, { commands, before, after }: Commit): void {
     const other = this.#sides.find(one => one !== side)!
     const [was, now, theirs] = [before, after, other.state].map(one => one.sites.mirrors[0]?.state)
     if (!was || !now || !theirs) return
-    const commands = command.type === 'batch' ? command.commands : [command]
+    const types = commands.map(one => one.type)
     const step = commands.find(one => one.type === 'change_mirror')?.change
     if (was.role === 'primary' && now.role !== 'primary')
       this.#lastWritten.set(side, contentsOf(side))
@@ -54,7 +54,7 @@ export class MirrorChecker {
     if (step?.step === 'promote' && step.force && !this.#takenBack.has(other))
       this.#takenBack.set(other, this.#handedOver)
     if (was.role === 'yielding' && now.role === 'secondary') this.#checkSaved(side)
-    if (command.type === 'delete_snapshots' && countDiverged(before) > countDiverged(after))
+    if (types.includes('delete_snapshots') && countDiverged(before) > countDiverged(after))
       this.#checkSaved(side)
     // A point that expired at a primary may be deleted just after that has become the secondary.
     if (was.role !== 'secondary') this.#keepsFromMs.set(side, this.#referee.nowMs + inFlightMs)
@@ -69,7 +69,7 @@ export class MirrorChecker {
     }
     const identities = new Set(pointsOf(other.state).map(one => one.identity))
     if (this.#hasCommonPoint && !pointsOf(after).some(one => identities.has(one.identity)))
-      this.#referee.fail('common-point', `the sides have no common point after ${command.type}`)
+      this.#referee.fail('common-point', `the sides have no common point after ${types}`)
   }
 
   /** Checks that the other side has a recent point of a primary whose status is OK. */

@@ -40,7 +40,7 @@ export class SnapshotChecker {
     this.#promises = promises
   }
 
-  followCommit({ command, before, after }: Commit): void {
+  followCommit({ commands, before, after }: Commit): void {
     const { nowMs } = this.#referee
     for (const volume of after.volumes) {
       if (volume.recycled && !before.volumes.some(one => one.id === volume.id && one.recycled))
@@ -72,7 +72,7 @@ export class SnapshotChecker {
           )
       }
       const earlyMs = (this.#binEndsMs.get(volume.id) ?? 0) - nowMs
-      if (command.type === 'expire_volume' && !now && earlyMs > 0)
+      if (commands.some(one => one.type === 'expire_volume') && !now && earlyMs > 0)
         this.#referee.fail(
           'bin-retention',
           `${volume.name} expired ${formatDuration(earlyMs)} early`,

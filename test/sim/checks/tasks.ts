@@ -1,20 +1,18 @@
 // Checks that the outcome of each task of a backup or a restore is true, and that no task is left over.
 import { taskOutcomes, taskRecords } from '../../../src/state/documents/tasks.ts'
-import type { Cluster, Commit } from '../world/cluster.ts'
+import { type Cluster, type Commit, completedRestores } from '../world/cluster.ts'
 import type { Referee } from '../world/world.ts'
 
 /** Checks that the commit which completes the only restore of a task also records its success. */
-export function checkRestoreOutcome(referee: Referee, { command, before, after }: Commit): void {
-  const commands = command.type === 'batch' ? command.commands : [command]
-  for (const one of commands) {
-    if (one.type !== 'change_restore' || one.change.step !== 'advance' || !one.change.is_done)
-      continue
-    const link = before.documents.find(({ key }) => key === `restore-task/${one.volume}`)
+export function checkRestoreOutcome(referee: Referee, commit: Commit): void {
+  const { before, after } = commit
+  for (const one of completedRestores(commit)) {
+    const link = before.documents.find(({ key }) => key === `restore-task/${one.id}`)
     const id: string | undefined = link && JSON.parse(link.body).task
     const data = id && (taskRecords.get(before, id)?.data as { members: unknown[] } | undefined)
     if (!data || data.members.length > 1) continue
     const isDone = taskOutcomes.get(after, id)?.state === 'done'
-    if (isDone !== (one.change.missing.length === 0))
+    if (isDone !== (one.missing.length === 0))
       referee.fail('task-outcome', `the outcome of ${id} does not match its restore`)
   }
 }

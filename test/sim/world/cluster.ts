@@ -13,7 +13,8 @@ import type { World } from './world.ts'
 
 /** A change of the committed state. */
 export interface Commit {
-  command: Command
+  /** Its commands. A batch is unpacked, so that no checker overlooks a command inside one. */
+  commands: Command[]
   before: ClusterState
   after: ClusterState
 }
@@ -68,8 +69,7 @@ export class Cluster {
     this.world.trace(proposer, () => `${verdict} ${JSON.stringify(command)}`)
     this.world.step()
     this.#publish(after)
-    if ('applied' in outcome)
-      this.world.mustNotThrow(() => this.#follow({ command: withoutGuard(command), before, after }))
+    if ('applied' in outcome) this.world.mustNotThrow(() => this.#follow(command, before, after))
     return outcome
   }
 
@@ -155,21 +155,27 @@ export class Cluster {
     }
   }
 
-  #follow(commit: Commit): void {
-    const { commands } = this.world
-    const { command } = commit
-    for (const { type } of [command, ...(command.type === 'batch' ? command.commands : [])])
-      commands.set(type, (commands.get(type) ?? 0) + 1)
+  #follow(command: Command, before: ClusterState, after: ClusterState): void {
+    const isBatch = command.type === 'batch'
+    const commit = { commands: isBatch ? command.commands : [command], before, after }
+    const counts = this.world.commands
+    for (const { type } of isBatch ? [command, ...commit.commands] : [command])
+      counts.set(type, (counts.get(type) ?? 0) + 1)
     this.storage.follow(commit)
-    if (command.type === 'step_time') this.time.step(command.kind, command.by_ms)
+    for (const one of commit.commands)
+      if (one.type === 'step_time') this.time.step(one.kind, one.by_ms)
     for (const observer of this.observers) observer(commit)
     this.heads.wake()
   }
 }
 
-/** Returns a transaction of one command as that command. */
-function withoutGuard(command: Command): Command {
-  return command.type === 'batch' && command.commands.length === 1 ? command.commands[0]! : command
+/** Returns the volumes whose restores a commit has completed, with the ranges that each lacks. */
+export function completedRestores({ commands }: Commit) {
+  return commands.flatMap(one =>
+    one.type === 'change_restore' && one.change.step === 'advance' && one.change.is_done
+      ? [{ id: one.volume, missing: one.change.missing }]
+      : [],
+  )
 }
 
 function foundingState(name: string, number: number, nowMs: number, servesMirrors: boolean) {

@@ -47,9 +47,13 @@ export class Storage {
   }
 
   /** Carries out the merge that a commit has recorded, if it has. */
-  follow({ command }: Commit): void {
-    if (command.type !== 'report_layers' || command.report.kind !== 'merged') return
-    const { upper, lower } = command.report
+  follow({ commands }: Commit): void {
+    for (const one of commands)
+      if (one.type === 'report_layers' && one.report.kind === 'merged')
+        this.#merge(one.report.upper, one.report.lower)
+  }
+
+  #merge(upper: number, lower: number): void {
     const blocks = [...(this.#layers.get(lower) ?? []), ...(this.#layers.get(upper) ?? [])]
     this.#layers.set(lower, new Map(blocks))
     this.#layers.delete(upper)
