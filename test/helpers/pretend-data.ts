@@ -335,7 +335,7 @@ export class PretendData {
         clients: 0,
       })),
     'status.get': () => makeDataStatus(),
-    'counters.get': () => ({ volumes: [], disks: [] }),
+    'counters.get': () => ({ volumes: [], others: [], disks: [] }),
     'metrics.get': () => ({ text: 'shoal_pretend 1\n' }),
     'slow.list': () => [],
     shutdown: () => ({}),

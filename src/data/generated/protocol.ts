@@ -756,6 +756,8 @@ export type InitClusterParams = {
 export type IoCounters = {
   /** The volumes that this peer serves. */
   volumes: Array<VolumeCounters>
+  /** The volumes that were detached lately, and those whose I/O thread has not replied. */
+  others: Array<VolumeCounters>
   /** The stores that replied in time. */
   disks: Array<DiskCounters>
 }
@@ -2058,6 +2060,8 @@ export type UnchangedState = {
 
 /** The client I/O of one volume. */
 export type VolumeCounters = {
+  /** Identifies the head or forwarder that counts. The counts of a new one start at 0. */
+  head: number
   /** The name of the volume. */
   name: string
   /** The completed reads. */

@@ -17,6 +17,7 @@ function volume(name: string, fast: number, slow = 0, inFlight = 0): VolumeCount
     { bound_us: 32_768, count: slow },
   ].filter(bucket => bucket.count > 0)
   return {
+    head: Buffer.from(name).reduce((total, byte) => total + byte),
     name,
     read: { bytes: 0, total_us: 0, buckets: [] },
     write: { bytes: (fast + slow) * 4096, total_us: fast * 800 + slow * 30_000, buckets },
@@ -37,6 +38,7 @@ type Reading = (VolumeCounters | DiskCounters)[]
 function report(peer: string, before: Reading, after: Reading, seconds = 1) {
   const counters = (reading: Reading) => ({
     volumes: reading.filter(one => 'name' in one),
+    others: [],
     disks: reading.filter(one => 'id' in one),
   })
   return { peer, activity: activityBetween(counters(before), counters(after), seconds) }
@@ -69,9 +71,20 @@ test('the percentile of the cluster comes from the merged histograms', () => {
 
 test('a reset or a new series causes neither a negative rate nor a spike', () => {
   const before = [volume('db', 9000), volume('old', 10 ** 6)]
-  const after = [volume('db', 30), volume('renamed', 10 ** 6), disk(1, 10 ** 6)]
+  const after = [volume('db', 30), { ...before[1], name: 'renamed' }, disk(1, 10 ** 6)]
   const view = statsView([report('p1', before, after)])
-  assert.equal([view.total.write.iops, view.volumes.length, view.disks], [30, 1, []])
+  assert.equal([view.total.write.iops, view.volumes.length, view.disks], [30, 2, []])
+})
+
+test('volumes count although they were attached or detached during the interval', () => {
+  const [earlier, slow] = [volume('earlier', 1000), volume('slow', 1000)]
+  const before = { volumes: [volume('left', 10)], others: [earlier, slow], disks: [] }
+  const others = [earlier, volume('left', 13), volume('brief', 5)]
+  const after = { volumes: [volume('new', 7), volume('slow', 1001)], others, disks: [] }
+  assert.equal(
+    activityBetween(before, after, 1).volumes.map(one => `${one.name} ${one.write.ops}`),
+    ['new 7', 'slow 1', 'left 3', 'brief 5'],
+  )
 })
 
 test('the I/O line distinguishes idle from blocked, and names what it lacks', () => {

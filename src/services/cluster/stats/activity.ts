@@ -54,19 +54,28 @@ export interface Activity {
   saturated_threads?: ThreadLoad[]
 }
 
+type Baseline = Pick<VolumeCounters, 'read' | 'write' | 'errors' | 'stages'>
+
+const noOps: OpCounters = { bytes: 0, total_us: 0, buckets: [] }
+const unused: Baseline = {
+  read: noOps,
+  write: noOps,
+  errors: 0,
+  stages: { ops: 0, throttled_us: 0, queued_us: 0, members_us: 0, awaited_us: {} },
+}
+
 /**
- * Compares two readings that were taken `seconds` apart. Volumes and disks that are missing from
- * either reading are left out, because their counters have no baseline.
+ * Compares two readings that were taken `seconds` apart. A volume that was attached or detached in
+ * between is included. A disk that is missing from either reading is not, because it has no baseline.
  */
 export function activityBetween(before: IoCounters, after: IoCounters, seconds: number): Activity {
-  const volumes = new Map(before.volumes.map(one => [one.name, one]))
+  const volumes = new Map([...before.volumes, ...before.others].map(one => [one.head, one]))
+  const since = (one: VolumeCounters) => volumeActivity(volumes.get(one.head) ?? unused, one)
+  const others = after.others.map(since).filter(one => one.read.ops + one.write.ops > 0)
   const disks = new Map(before.disks.map(one => [one.id, one]))
   return {
     seconds,
-    volumes: after.volumes.flatMap(one => {
-      const first = volumes.get(one.name)
-      return first ? [volumeActivity(first, one)] : []
-    }),
+    volumes: [...after.volumes.map(since), ...others],
     disks: after.disks.flatMap(one => {
       const first = disks.get(one.id)
       return first ? [diskActivity(first, one)] : []
@@ -79,7 +88,7 @@ export function sum(values: readonly number[]): number {
   return values.reduce((total, value) => total + value, 0)
 }
 
-function volumeActivity(before: VolumeCounters, after: VolumeCounters): VolumeActivity {
+function volumeActivity(before: Baseline, after: VolumeCounters): VolumeActivity {
   return {
     name: after.name,
     read: completed(before.read, after.read),
@@ -116,7 +125,7 @@ function diskActivity(before: DiskCounters, after: DiskCounters): DiskActivity {
 }
 
 function completed(before: OpCounters, after: OpCounters): Completed {
-  const baseline = wasReset(before, after) ? { bytes: 0, total_us: 0, buckets: [] } : before
+  const baseline = wasReset(before, after) ? noOps : before
   const buckets: Record<string, number> = {}
   for (const { bound_us, count } of after.buckets) {
     const added = count - countIn(baseline, bound_us)

@@ -12,6 +12,8 @@ use ts_rs::TS;
 pub struct IoCounters {
     /// The volumes that this peer serves.
     pub volumes: Vec<VolumeCounters>,
+    /// The volumes that were detached lately, and those whose I/O thread has not replied.
+    pub others: Vec<VolumeCounters>,
     /// The stores that replied in time.
     pub disks: Vec<DiskCounters>,
 }
@@ -19,6 +21,8 @@ pub struct IoCounters {
 /// The client I/O of one volume.
 #[derive(Clone, Debug, Serialize, TS)]
 pub struct VolumeCounters {
+    /// Identifies the head or forwarder that counts. The counts of a new one start at 0.
+    pub head: u64,
     /// The name of the volume.
     pub name: String,
     /// The completed reads.

@@ -44,27 +44,22 @@ impl VolumeMetrics {
         self.stages.record(trace);
     }
 
-    /// Returns the current counts. `in_flight` comes from the volume's I/O thread.
-    pub fn counters(
-        &self,
-        name: &str,
-        in_flight: u64,
-        io_thread: u32,
-        lanes: u8,
-    ) -> VolumeCounters {
+    /// Returns the current counts. The figures that only the volume's I/O thread knows are 0.
+    pub fn counters(&self, head: u64, name: &str) -> VolumeCounters {
         let of_kind = |kind: OpKind| OpCounters {
             bytes: self.bytes[kind as usize].load(Ordering::Relaxed),
             total_us: self.latency[kind as usize].sum_us(),
             buckets: self.latency[kind as usize].occupied_buckets(),
         };
         VolumeCounters {
+            head,
             name: name.to_owned(),
             read: of_kind(OpKind::Read),
             write: of_kind(OpKind::Write),
             errors: self.errors.iter().map(|count| count.load(Ordering::Relaxed)).sum(),
-            in_flight,
-            io_thread,
-            lanes,
+            in_flight: 0,
+            io_thread: 0,
+            lanes: 0,
             stages: self.stages.counters(),
         }
     }

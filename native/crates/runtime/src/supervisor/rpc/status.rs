@@ -1,7 +1,7 @@
 //! Status reports and metrics of this peer's stores and heads, for the control process.
 //! [`Reporter`] only reads: it borrows the components and queries their threads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
@@ -271,18 +271,19 @@ impl<'a> Reporter<'a> {
     pub fn io_counters(&self) -> reply::IoCounters {
         let volumes = self.heads.reports().into_iter().filter_map(|(volume, report)| {
             let entry = self.heads.get(volume)?;
-            let in_flight = u64::from(ops_pending(&report.status));
-            let thread = self.context.io_thread_of(volume) as u32;
-            Some(self.heads.metrics(entry)?.counters(
-                &entry.name,
-                in_flight,
-                thread,
-                report.status.lanes,
-            ))
+            Some(reply::VolumeCounters {
+                in_flight: u64::from(ops_pending(&report.status)),
+                io_thread: self.context.io_thread_of(volume) as u32,
+                lanes: report.status.lanes,
+                ..self.heads.metrics().get(entry.key)?.counters(entry.key, &entry.name)
+            })
         });
+        let volumes: Vec<_> = volumes.collect();
+        let listed: BTreeSet<_> = volumes.iter().map(|one| one.head).collect();
+        let others = self.heads.metrics().others(|key| listed.contains(&key), clock::now_ms());
         let reports = self.query_stores(&[]);
         let disks = reports.iter().map(|(disk, report)| disk_counters(*disk, report));
-        reply::IoCounters { volumes: volumes.collect(), disks: disks.collect() }
+        reply::IoCounters { volumes, others, disks: disks.collect() }
     }
 
     /// Returns the metrics of the data process in the Prometheus text format.
@@ -290,7 +291,7 @@ impl<'a> Reporter<'a> {
         let mut out = Exposition::default();
         // A job head serves no client, and that of a retained volume may share its name with another.
         for (_, entry) in self.heads.iter().filter(|(_, entry)| !entry.is_job) {
-            if let Some(metrics) = self.heads.metrics(entry) {
+            if let Some(metrics) = self.heads.metrics().get(entry.key) {
                 metrics.render(&mut out, &entry.name);
             }
         }

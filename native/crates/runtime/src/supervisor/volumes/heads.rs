@@ -23,7 +23,7 @@ use shoal_types::{DiskId, PgId, PgView, VolumeId};
 use super::export_sockets::ExportSockets;
 use super::exports;
 use super::vhost_sockets::VhostSockets;
-use crate::metrics::VolumeMetrics;
+use crate::metrics::HeadMetrics;
 use crate::net::Established;
 use crate::os::clock;
 use crate::ring::Sender;
@@ -99,8 +99,7 @@ pub fn serve_state(state: &HeadState) -> ServeState {
 pub struct Heads {
     context: Rc<Context>,
     sequencer: HeadSequencer,
-    /// The metrics of each entry, by its key.
-    metrics: HashMap<HeadKey, Arc<VolumeMetrics>>,
+    metrics: HeadMetrics,
     /// The events that wait for the release of a closing entry, by its key.
     waiters: HashMap<HeadKey, Vec<Event>>,
     /// The disks of this peer, which new heads prefer for reads.
@@ -118,7 +117,7 @@ impl Heads {
         Self {
             sequencer: HeadSequencer::new(Hex(context.process), timing),
             context,
-            metrics: HashMap::new(),
+            metrics: HeadMetrics::default(),
             waiters: HashMap::new(),
             local_disks: Vec::new(),
             avoided_disks: Arc::default(),
@@ -149,8 +148,8 @@ impl Heads {
         self.sequencer.has_key(volume, key)
     }
 
-    pub fn metrics(&self, entry: &HeadEntry) -> Option<&VolumeMetrics> {
-        self.metrics.get(&entry.key).map(Arc::as_ref)
+    pub fn metrics(&self) -> &HeadMetrics {
+        &self.metrics
     }
 
     // Inputs.
@@ -355,7 +354,7 @@ impl Heads {
             Action::Remove(key) => {
                 // The export goes first, so that a disconnected client cannot find this head again.
                 self.context.exports.remove(PortKey(key));
-                self.metrics.remove(&key);
+                self.metrics.remove(key, clock::now_ms());
                 self.send(volume, IoMessage::RemovePort { port: PortKey(key) });
             }
             Action::TakeHead { purpose, generation, expected } => {
@@ -379,6 +378,7 @@ impl Heads {
                 self.send(volume, IoMessage::Disconnect { port: PortKey(key) })
             }
             Action::Rename(key, name) => {
+                self.metrics.rename(key, &name);
                 self.send(volume, VolumeMessage::Rename { port: PortKey(key), name })
             }
             Action::Changed(name, state) => {
@@ -426,8 +426,8 @@ impl Heads {
     fn add_port(&mut self, volume: VolumeId, key: HeadKey, route: NewRoute) {
         let generation = self.get(volume).map_or(0, |entry| entry.generation);
         self.vhost_sockets.on_new_port(&self.context, volume, generation);
-        let metrics = self.metrics.entry(key).or_default().clone();
         let name = self.get(volume).map(|entry| entry.name.clone()).unwrap_or_default();
+        let metrics = self.metrics.open(key, &name);
         let new = NewPort { key: PortKey(key), volume, name, metrics, route };
         self.send(volume, IoMessage::AddPort(Box::new(new)));
     }
