@@ -14,6 +14,8 @@ import { measuredUsage } from './volume-view.ts'
 const settlePollMs = 100
 /** Limits the wait for the watermarks of a job's last writes. A store that misses them compresses later. */
 const settlePollsMax = 50
+/** The same limit for a command, whose volume may never stop being written. */
+const commandPollsMax = 20
 
 /** The output of `shoal volume compress`. Sizes are bytes, and null if no disk has replied. */
 export type CompressionView = Static<typeof CompressionSchema>
@@ -31,6 +33,11 @@ export class Compression {
    * @throws ShoalError `usage` for a thick or encrypted volume; `conflict` if compression is off.
    */
   async start(name: string): Promise<CompressionView> {
+    await this.#settle(findVolume(await this.#cluster.state(), name).id, commandPollsMax)
+    return this.#request(name)
+  }
+
+  async #request(name: string): Promise<CompressionView> {
     await this.#cluster.change(state => {
       const volume = findVolume(state, name)
       checkCompressible({ compress: true, encrypt: isEncrypted(volume), thick: volume.is_thick })
@@ -49,7 +56,7 @@ export class Compression {
     const volume = volumeById(await this.#cluster.state(), id)
     if (!isCompressed(volume)) return
     const { name } = volume
-    await untilCompressed(await this.start(name), () => {
+    await untilCompressed(await this.#request(name), () => {
       signal.throwIfAborted()
       return this.show(name)
     })
@@ -58,13 +65,18 @@ export class Compression {
   /** Like `catchUp`, but includes the latest writes. A job calls this after its last write. */
   async finish(id: number, signal: AbortSignal): Promise<void> {
     if (!isCompressed(volumeById(await this.#cluster.state(), id))) return
-    for (let poll = 0; poll < settlePollsMax; poll++) {
+    await this.#settle(id, settlePollsMax, signal)
+    await this.catchUp(id, signal)
+  }
+
+  /** Waits for the watermarks of the latest writes, without which a store does not compress them. */
+  async #settle(id: number, pollsMax: number, signal?: AbortSignal): Promise<void> {
+    for (let poll = 0; poll < pollsMax; poll++) {
       const { compression = {} } = await this.#cluster.data.request('volume.usage', { volume: id })
       if (!Object.values(compression).some(disk => disk.has_unsettled_writes)) break
       await sleep(settlePollMs)
-      signal.throwIfAborted()
+      signal?.throwIfAborted()
     }
-    await this.catchUp(id, signal)
   }
 
   async show(name: string): Promise<CompressionView> {
