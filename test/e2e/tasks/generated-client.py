@@ -1,4 +1,4 @@
-"""Does a hosting panel's work with a client that openapi-python-client has generated, and without the CLI.
+"""Does a hosting panel's work without the CLI, through a client from openapi-python-client.
 
 test/e2e/tasks/generated-client.long.test.ts runs it, with the package `shoal_client` on its path.
 """

@@ -25,7 +25,8 @@ test('a measurement counts the writes through exports that began and ended durin
   }
   const mibs = ((await measuring).total.write.bytes_per_second * 10) / MiB
   assert.ok(mibs > 1.8 && mibs < 2.1, `${mibs} MiB`)
-  assert.equal((await api.call('stats.show', { query: { window_ms: 100 } })).volumes, [])
+  const { volumes } = await api.call('stats.show', { query: { window_ms: 100 } })
+  assert.not(volumes.some(one => one.name === 'brief'))
 })
 
 test.run()

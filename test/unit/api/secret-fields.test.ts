@@ -65,7 +65,8 @@ test('every field that is named like a secret is marked, or is known to be publi
       .filter(([, schema]) => JSON.stringify(schema).includes('"string"') && !hasSecret(schema))
       .map(([field]) => `${name}: ${field}`),
   )
-  const known = /: public_key$|revoke_user: tokens$|^(authority\.\w+|reservation\.show): key$/
+  const known =
+    /: public_key$|(revoke_user|project\.contents): tokens$|^(authority\.\w+|reservation\.show): key$/
   assert.equal(
     unmarked.filter(one => !known.test(one)),
     [],

@@ -244,12 +244,14 @@ async function checkChange(cluster: GrowingCluster, change: TopologyChange, what
   }
   cluster.change(change)
   const { state, policy } = cluster
+  const { before: now } = (await cluster.dryRun({ type: 'none' })).effects[0]!
   const outcome = {
     members: Math.min(...policy.pgs.map(pg => pg.members.length)),
     min_in_sync: policy.min_in_sync,
     class: classRuleOf(state, policy),
     uses_hard_disks: Math.max(...onHardDisks(cluster)) > 0,
-    tolerates: (await cluster.dryRun({ type: 'none' })).effects[0]!.before.tolerates,
+    tolerates: now.tolerates,
+    writes_tolerate: now.writes_tolerate,
   }
   const { available, ...predicted } = after
   assert.equal(outcome, predicted, what)

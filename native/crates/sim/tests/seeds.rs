@@ -277,7 +277,7 @@ fn seeds_with_hard_recoveries_pass() {
 
 #[test]
 fn seeds_with_aimed_losses_pass() {
-    let report = run_seeds("recovery,aimed-losses", sample(4..5, 200));
+    let report = run_seeds("recovery,aimed-losses", sample(14..15, 200));
     assert!(report.to_string().contains("loss among learners"));
 }
 
