@@ -66,7 +66,7 @@ export class UpgradeSteps {
   /** Creates every kind of record with the previous release, and starts the loads. */
   async up(): Promise<void> {
     const { demo, far } = this
-    const { backup, iscsi } = await populate(demo, far, '256MiB')
+    const { backup, iscsi } = await populate(demo, far, '512MiB')
     this.#oldBackup = backup.snapshot
     await this.#addSites()
     this.#access = await ExistingAccess.create(demo, iscsi)
