@@ -109,9 +109,13 @@ test('a scoped token is confined on every peer, and finds one that responds', as
   )
   for (const client of [scoped, scoped.onPeer('p2')]) {
     await failure(client.call('volume.delete', { params: { name: 'vm' } }), 'denied')
-    await failure(client.call('event.list'), 'denied')
+    const subjects = (await client.call('event.list')).map(one => one.subject)
+    assert.equal(
+      subjects.filter(one => !one.startsWith('volume k-')),
+      [],
+    )
   }
-  await failure(scoped.events(0), 'denied')
+  assert.not.equal(await api().call('event.list'), await scoped.call('event.list'))
 
   const own = { name: page[0]!.name }
   const labels = { 'docker.name': 'db' }
