@@ -19,7 +19,7 @@ pub enum Goal {
     Rebuild(RowCopy),
     Repair,
     Scrub,
-    /// Verifies every row of a chunk in which a scrub has found a difference (rule 61).
+    /// Verifies every row of a chunk in which a scrub has found a difference (rule 62).
     Suspicion,
 }
 

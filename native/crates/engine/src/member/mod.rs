@@ -208,7 +208,7 @@ impl Member {
         !self.comparisons.is_empty() || self.has_suspicions()
     }
 
-    /// Returns whether a scrub has found a difference that no check has settled yet (rule 61).
+    /// Returns whether a scrub has found a difference that no check has settled yet (rule 62).
     pub fn has_suspicions(&self) -> bool {
         !self.audits.suspicions.is_empty()
     }

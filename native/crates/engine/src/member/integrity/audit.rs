@@ -126,7 +126,7 @@ impl Audits {
         }
     }
 
-    /// Checks those suspected chunks again that are due (rule 61).
+    /// Checks those suspected chunks again that are due (rule 62).
     pub fn retry(&mut self, replicas: &Replicas, volumes: &Volumes, outbox: &mut Outbox) {
         self.suspicions.tick(replicas, volumes);
         while self.has_capacity()

@@ -1,5 +1,5 @@
 //! Remembers the chunks in which a scrub has seen the replicas differ, until a later check settles them
-//! (rule 61). The check that follows a difference can fail, for example under an outdated view, and
+//! (rule 62). The check that follows a difference can fail, for example under an outdated view, and
 //! the outdated replica would then serve until the next scrub.
 
 use std::collections::BTreeMap;
