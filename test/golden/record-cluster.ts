@@ -49,7 +49,7 @@ function pattern(blocks: number): Buffer {
 }
 
 /**
- * Starts `demo` with three disks of `diskSize` and two small ones, and creates every kind of volume,
+ * Starts `demo` with five disks of `diskSize`, and creates every kind of volume,
  * access, schedule and mirror in it. `far` is started as the partner of the mirrors.
  */
 export async function populate(demo: ModelledCluster, far: ModelledCluster, diskSize: string) {
@@ -104,15 +104,15 @@ async function createPool(demo: ModelledCluster, diskSize: string): Promise<void
   })
   await demo.run('policy delete default')
   const pathOf = (peer: string, file: string) => join(demo.peer(peer).dir, 'disks', file)
-  await demo.json('p2', 'disk', 'add', pathOf('p2', 'encrypted'), '--size=64MiB', '--encrypt')
+  await demo.json('p2', 'disk', 'add', pathOf('p2', 'encrypted'), `--size=${diskSize}`, '--encrypt')
   writeFileSync(pathOf('p3', 'log'), '')
-  truncateSync(pathOf('p3', 'log'), 32 * MiB)
+  truncateSync(pathOf('p3', 'log'), 64 * MiB)
   await demo.json(
     'p3',
     'disk',
     'add',
     pathOf('p3', 'hdd'),
-    '--size=64MiB',
+    `--size=${diskSize}`,
     '--log',
     pathOf('p3', 'log'),
   )
