@@ -35,7 +35,8 @@ const retryMs = 2_000
  */
 function shapeOf(text: string): string {
   return text
-    .replace(/(?<=secret\W+)[\w-]{12,}/gi, '#')
+    .replace(/DHHC-1:\S+/g, '#')
+    .replace(/(?<=(secret|password)\W+)[\w-]{12,}/gi, '#')
     .replace(/(?<=\d) (second|minute)s?\b/g, '')
     .replace(/\b[0-9a-f]{4,}\b/g, '#')
     .replace(/\d[\d.,]*( ?([KMGT]i)?B\b|[kM]\b| ?(µs|us|ms|s|m|h|d)(?![a-z]))?/g, '#')
