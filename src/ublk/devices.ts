@@ -26,7 +26,7 @@ import { refuseIfReceiving } from '../state/exports/transfer-exports.ts'
 import { refuseUnlessOwner } from '../state/exports/workloads.ts'
 import { volumeWithId } from '../state/lookups.ts'
 import { deviceNumbers, revokeFromContainers } from './container-nodes.ts'
-import { awaitsOrigin, isCopy } from './copies.ts'
+import type { LinkClaims } from './link-claims.ts'
 import type { DeviceLinks } from './links.ts'
 import type { DeviceSchema } from './schemas.ts'
 import { StuckDevices } from './stuck-devices.ts'
@@ -52,6 +52,7 @@ export type DriverLoader = (via: AttachRequest['via'] | 'export') => Promise<voi
 export interface DevicesInit {
   cluster: ClusterPort
   links: DeviceLinks
+  claims: LinkClaims
   fstab: Fstab
   selfId: () => number | null
   loadDriver: DriverLoader
@@ -67,16 +68,16 @@ export class Devices {
   readonly stuck = new StuckDevices(() => this.#cluster.data.request('device.stuck', {}))
   readonly #cluster: ClusterPort
   readonly #links: DeviceLinks
+  readonly #claims: LinkClaims
   readonly #fstab: Fstab
   readonly #selfId: () => number | null
   readonly #loadDriver: DriverLoader
-  /** The copies that udev must not probe yet. */
-  readonly #hidden = new Set<string>()
   #lastLinkChange: Promise<unknown> = Promise.resolve()
 
   constructor(init: DevicesInit) {
     this.#cluster = init.cluster
     this.#links = init.links
+    this.#claims = init.claims
     this.#fstab = init.fstab
     this.#selfId = init.selfId
     this.#loadDriver = init.loadDriver
@@ -131,7 +132,10 @@ export class Devices {
     this.#cluster.invalidate()
     const served = await this.#served(attached.device)
     await this.#undoIfRenamed(state, volume, served?.volume_id)
-    await this.#changeLinks(() => this.#setLink(request.volume, attached.device))
+    await this.#changeLinks(async () => {
+      await this.#updateClaims().catch(leaveToSync)
+      await this.#setLink(request.volume, attached.device)
+    })
     return this.#view(
       served ?? {
         volume_id: volume.id,
@@ -208,7 +212,10 @@ export class Devices {
       .request('volume.detach', { volume: name, force })
       .catch(thrown => rethrowWithHolders(thrown, served?.path))
     this.#cluster.invalidate()
-    if (path) await this.#changeLinks(() => this.#links.removeAll(path))
+    await this.#changeLinks(async () => {
+      if (path) await this.#links.removeAll(path)
+      await this.#updateClaims().catch(leaveToSync)
+    })
     if (served?.path) await this.staleMappings.remove(served.volume, served.path, mappings)
     await revokeFromContainers(numbers)
   }
@@ -262,11 +269,38 @@ export class Devices {
       await this.#links.remove(link.volume, link.device)
       if (owners.every(hasLostPath)) await revokeFromContainers(await deviceNumbers(link.device))
     }
-    for (const one of linked.toSorted((a, b) => a.volume_id - b.volume_id)) {
-      if (one.path && !(await this.#foreignLink(one.volume, served))) {
-        await this.#setLink(one.volume, one.path, served)
+    try {
+      await this.#updateClaims(served)
+    } finally {
+      // The devices need their links even if the system disk is full.
+      for (const one of linked.toSorted((a, b) => a.volume_id - b.volume_id)) {
+        if (one.path && !(await this.#foreignLink(one.volume, served)))
+          await this.#setLink(one.volume, one.path)
       }
     }
+  }
+
+  /**
+   * Lists the volumes that may get links in /dev/disk. Those whose devices are still starting count
+   * too, because a mount by UUID takes the first device that gets the link.
+   */
+  async #updateClaims(known?: ServedDevice[]): Promise<void> {
+    const served =
+      known ?? (await this.#cluster.data.request('device.list', { only_devices: true }))
+    const state = await this.#cluster.state()
+    const live = served.filter(
+      one => isDevice(one) && !hasLostPath(one) && !isSuperseded(one, served),
+    )
+    const devices = new Map(live.map(one => [one.volume_id, one.path]))
+    const claimants = state.volumes.filter(volume => {
+      const attachment = attachmentOn(volume, this.#selfId())
+      const hasDevice = attachment ? attachment.via !== 'export' : devices.has(volume.id)
+      return hasDevice && !attachment?.no_probe && !this.#links.isUnprobed(volume.name)
+    })
+    await this.#claims.update(
+      state,
+      claimants.map(volume => ({ volume, device: devices.get(volume.id) ?? null })),
+    )
   }
 
   async #served(volume: string): Promise<ServedDevice | undefined> {
@@ -295,21 +329,17 @@ export class Devices {
     return (await deviceExists(device)) ? device : null
   }
 
-  async #setLink(volume: string, device: string, served: ServedDevice[] = []): Promise<void> {
+  async #setLink(volume: string, device: string): Promise<void> {
     const state = await this.#cluster.state().catch(() => null)
     const record =
       state &&
       (volumeNamed(state, volume) ??
         state.readers.find(one => one.name === volume && one.reader === this.#selfId()))
     const attachment = record && attachmentOn(record, this.#selfId())
-    // At boot, a mount by UUID takes the first device that has it. A copy therefore stays hidden until
-    // its origin is there.
-    const isUnseen = this.#hidden.delete(volume) || (await this.#links.read(volume)) !== device
-    if (isUnseen && attachment && awaitsOrigin(state, record, served)) this.#hidden.add(volume)
     const marks = attachment && {
-      noProbe: attachment.no_probe === true || this.#hidden.has(volume),
+      noProbe: attachment.no_probe === true,
       noActivation: !mayActivate(state, record.id),
-      isCopy: isCopy(state, record),
+      claims: this.#claims.propertiesOf(record.id),
     }
     await this.#links.set(volume, device, marks ?? null).catch(() => undefined)
   }
@@ -332,6 +362,9 @@ export class Devices {
     }
   }
 }
+
+/** Ignores an error of a step that `syncLinks` repeats, and reports if it fails again. */
+function leaveToSync(): void {}
 
 /** Adds the advice to export a volume that cannot be attached. */
 function exportInstead({ code, message, why, data }: ShoalError, args: string): ShoalError {

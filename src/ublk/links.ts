@@ -1,8 +1,17 @@
 // Manages the symbolic links that give attached volumes stable names, such as /dev/shoal/NAME ->
 // /dev/ublkbN. Several daemons on one machine may share the directory. `Devices` and the forced
 // detach use it.
-import { existsSync } from 'node:fs'
-import { mkdir, readdir, readlink, rename, rm, symlink, unlink, writeFile } from 'node:fs/promises'
+import {
+  mkdir,
+  readdir,
+  readFile,
+  readlink,
+  rename,
+  rm,
+  symlink,
+  unlink,
+  writeFile,
+} from 'node:fs/promises'
 import { basename, join, matchesGlob } from 'node:path'
 
 /** What udev must know of a volume (systemd/59-shoal.rules). */
@@ -11,13 +20,13 @@ export interface DeviceMarks {
   noProbe: boolean
   /** udev must not activate its LVM volume groups and RAID arrays. */
   noActivation: boolean
-  /** It is a clone, and has the UUIDs and labels of its origin. */
-  isCopy: boolean
+  /** The properties that lead udev to its claims to the links in /dev/disk (`LinkClaims`). */
+  claims: string | false
 }
 
-/** For each mark, the directory that holds an empty file for each volume that has it. */
-const markDirs = { noProbe: '.no-probe', noActivation: '.no-activate', isCopy: '.copy' } as const
-const noMarks: DeviceMarks = { noProbe: false, noActivation: false, isCopy: false }
+/** For each mark, the directory that holds a file for each volume that has it. */
+const markDirs = { noProbe: '.no-probe', noActivation: '.no-activate', claims: '.claims' } as const
+const noMarks: DeviceMarks = { noProbe: false, noActivation: false, claims: false }
 
 /** A directory of links, each named after a volume. */
 export class DeviceLinks {
@@ -35,6 +44,11 @@ export class DeviceLinks {
 
   path(volume: string): string {
     return join(this.#dir, volume)
+  }
+
+  /** Returns whether `device.no_probe` selects the volume. */
+  isUnprobed(volume: string): boolean {
+    return this.#noProbe.some(pattern => matchesGlob(volume, pattern))
   }
 
   /** Returns the target of the volume's link, or null if there is none. */
@@ -56,8 +70,7 @@ export class DeviceLinks {
     const path = this.path(volume)
     const isLinked = (await this.read(volume)) === device
     if (isLinked && marks === null) return path
-    const noProbe =
-      (marks?.noProbe ?? true) || this.#noProbe.some(pattern => matchesGlob(volume, pattern))
+    const noProbe = (marks?.noProbe ?? true) || this.isUnprobed(volume)
     const isMarkChanged = await this.#mark(volume, { ...noMarks, ...marks, noProbe })
     if (isLinked && !isMarkChanged) return path
     const temporary = join(this.#dir, `.${volume}.new`)
@@ -72,11 +85,12 @@ export class DeviceLinks {
   async #mark(volume: string, marks: DeviceMarks): Promise<boolean> {
     let isChanged = false
     for (const [mark, dir] of Object.entries(markDirs)) {
-      const isSet = marks[mark as keyof DeviceMarks]
+      const value = marks[mark as keyof DeviceMarks]
+      const content = value === true ? '' : value
       const marker = join(this.#dir, dir, volume)
-      if (existsSync(marker) === isSet) continue
-      if (isSet) await mkdir(join(this.#dir, dir), { recursive: true })
-      await (isSet ? writeFile(marker, '') : rm(marker, { force: true }))
+      if ((await readFile(marker, 'utf8').catch(() => false)) === content) continue
+      if (content !== false) await mkdir(join(this.#dir, dir), { recursive: true })
+      await (content === false ? rm(marker, { force: true }) : writeFile(marker, content))
       isChanged = true
     }
     return isChanged

@@ -10,7 +10,7 @@ const test = suite('closed by default in a guest')
 
 test('initiators need their secrets, and the host leaves the content of a volume alone', () => {
   preparePackages('curl')
-  const packages = unpackedTree('open-iscsi', 'nvme-cli', 'udev', 'mdadm', 'lvm2', 'crun')
+  const packages = unpackedTree('open-iscsi', 'nvme-cli', 'udev', 'mdadm', 'lvm2', 'crun', 'fdisk')
   const program = makeProgram()
   try {
     const env = { SHOAL_VM_PROGRAM: program.dir, SHOAL_VM_PACKAGES: packages }

@@ -92,6 +92,7 @@ import { isRestricted } from '../../state/grants.ts'
 import { Keys } from '../../state/keys.ts'
 import { Devices } from '../../ublk/devices.ts'
 import { loadDriver } from '../../ublk/drivers.ts'
+import { LinkClaims } from '../../ublk/link-claims.ts'
 import { DeviceLinks } from '../../ublk/links.ts'
 import { DataProcess } from '../data-process/process.ts'
 import { diskListFault, listedDiskAt } from '../directory/disk-list.ts'
@@ -282,7 +283,8 @@ function attachmentServices(init: ServicesInit, forwarder: Forwarder) {
   const { cluster, clock, config, paths, peer } = init
   const selfId = () => peer.peerId
   const links = new DeviceLinks(config['device.link_dir'], config['device.no_probe'])
-  const devices = new Devices({ cluster, links, fstab: new Fstab(), selfId, loadDriver })
+  const claims = new LinkClaims(paths.dir)
+  const devices = new Devices({ cluster, links, claims, fstab: new Fstab(), selfId, loadDriver })
   const users = new SocketUsers(paths.socketUsers, config)
   const sockets = { socketPath: paths.nbdSocket, socketDir: paths.nbdSocketDir, users }
   const exports = new Exports(cluster, { ...sockets, vhostDir: paths.vhostSocketDir, selfId })

@@ -13,6 +13,7 @@ import { assessMount, PersistentMounts } from '../../../src/drivers/mount/persis
 import { Fstab } from '../../../src/filesystems/fstab.ts'
 import { sealMountPoint, unsealMountPoint } from '../../../src/filesystems/mount-point.ts'
 import { Devices } from '../../../src/ublk/devices.ts'
+import { LinkClaims } from '../../../src/ublk/link-claims.ts'
 import { DeviceLinks } from '../../../src/ublk/links.ts'
 import { before } from '../../helpers/before.ts'
 import { createVolume } from '../../helpers/cluster/api.ts'
@@ -147,6 +148,7 @@ test('a volume with an entry is not attached for a driver, because systemd may m
   const devices = new Devices({
     cluster: cluster as unknown as ClusterPort,
     links: new DeviceLinks(at('links')),
+    claims: new LinkClaims(at('peer')),
     fstab: new Fstab(at('fstab')),
     selfId: () => 1,
     loadDriver: () => Promise.reject(new Error('the checks have passed')),

@@ -1,6 +1,15 @@
 // All daemons of a machine share /dev/shoal. Each must maintain its own links and leave those of
 // the others alone.
-import { mkdtempSync, readdirSync, readlinkSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -13,6 +22,7 @@ import type { VolumeRecord } from '../../../src/data/state.ts'
 import { Fstab } from '../../../src/filesystems/fstab.ts'
 import { inheritedLineages, lineageOf } from '../../../src/state/documents/backup-records.ts'
 import { Devices } from '../../../src/ublk/devices.ts'
+import { LinkClaims } from '../../../src/ublk/link-claims.ts'
 import { DeviceLinks } from '../../../src/ublk/links.ts'
 import { emptyState, makeVolume } from '../../helpers/fixtures/cluster-fixture.ts'
 
@@ -44,6 +54,7 @@ function devicesThatServe(
       invalidate: () => undefined,
     } as unknown as ClusterPort,
     links: new DeviceLinks(dir),
+    claims: new LinkClaims(dir),
     fstab: new Fstab(join(dir, 'fstab')),
     selfId: () => 1,
     loadDriver,
@@ -124,7 +135,7 @@ links('a device whose attachment is unknown or fenced is never released to udev'
   await new DeviceLinks(dir).set('guest', fenced, {
     noProbe: true,
     noActivation: true,
-    isCopy: false,
+    claims: false,
   })
   await sync([
     { volume: 'guest', path: fenced, state: 'fenced' },
@@ -148,30 +159,23 @@ links('a volume cannot take the name of the link to a partition', () => {
   assert.is(checkNewVolumeName('db-parts'), 'db-parts')
 })
 
-links(
-  'at boot, udev sees a restored backup only after its origin, and ranks it lower',
-  async () => {
-    const attachments = [{ peer: 1 }] as VolumeRecord['attachments']
-    const volumes = [makeVolume(1, 'db'), makeVolume(2, 'restored')]
-    const state = { ...emptyState(), volumes: volumes.map(one => ({ ...one, attachments })) }
-    const { key, body } = inheritedLineages.write(state, '2', lineageOf(state, 1))
-    state.documents = [{ key, body: body!, version: 1, volume: 2 }]
-    const origin: Served = { volume_id: 1, volume: 'db', path: null, state: 'starting' }
-    const copy: Served = {
-      volume_id: 2,
-      volume: 'restored',
-      path: device('ublkb0'),
-      state: 'active',
-    }
-    const devices = devicesThatServe([copy, origin], undefined, state)
-    const marked = (mark: string) => readdirSync(join(dir, mark))
-    await devices.syncLinks()
-    await devices.syncLinks()
-    assert.equal([target('restored'), marked('.no-probe')], [copy.path, ['restored']])
-    Object.assign(origin, { path: device('ublkb1'), state: 'active' })
-    await devices.syncLinks()
-    assert.equal([marked('.no-probe'), marked('.copy')], [[], ['restored']])
-  },
-)
+links('the origin of a restore is listed as a claimant before its device has started', async () => {
+  const attachment = { peer: 1, via: 'ublk' } as VolumeRecord['attachments'][number]
+  const attached = (id: number, name: string, more = {}) => ({
+    ...makeVolume(id, name),
+    attachments: [{ ...attachment, ...more }],
+  })
+  const others = [attached(3, 'guest', { no_probe: true }), attached(4, 'vm', { via: 'export' })]
+  const volumes = [attached(1, 'db'), attached(2, 'restored'), ...others, makeVolume(5, 'idle')]
+  const state = { ...emptyState(), volumes }
+  const { key, body } = inheritedLineages.write(state, '2', lineageOf(state, 1))
+  state.documents = [{ key, body: body!, version: 1, volume: 2 }]
+  const copy: Served = { volume_id: 2, volume: 'restored', path: device('ublkb0'), state: 'active' }
+  mkdirSync(join(dir, 'run'))
+  await devicesThatServe([copy], undefined, state).syncLinks()
+  const read = (path: string) => readFileSync(join(dir, path), 'utf8')
+  assert.is(read('run/link-claimants'), '1 1 -\n2 1 /sys/class/block/ublkb0\n')
+  assert.match(read('.claims/restored'), 'SHOAL_VOLUME_ID=2\n')
+})
 
 links.run()

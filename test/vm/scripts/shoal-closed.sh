@@ -31,7 +31,8 @@ start_machine() {
   cp -an "$SHOAL_VM_PACKAGES/etc" /
   mount -t overlay -o "lowerdir=$SHOAL_VM_PACKAGES/usr:/usr" overlay /usr
   mount --bind "$SHOAL_VM_KERNEL/lib/modules" /lib/modules
-  modprobe -a configfs sd_mod iscsi_tcp nvme-tcp nvmet-tcp raid1 dm_mod hmac sha256
+  echo 'options nbd nbds_max=0' >/etc/modprobe.d/nbd.conf
+  modprobe -a configfs sd_mod iscsi_tcp nvme-tcp nvmet-tcp raid1 dm_mod loop hmac sha256
   mount -t configfs configfs /sys/kernel/config
   # The other rules start so many programs that the guest would take minutes.
   mkdir -p /run/rules /run/lock /var/lib/shoal
@@ -140,30 +141,70 @@ activation() {
   eventually grep '^md' /proc/mdstat
 }
 
-# owns_links VOLUME OTHER: the links stay with the volume, whichever of the two has had the last event.
+probe() { udevadm trigger --settle "$(realpath "/dev/shoal/$1")" && udevadm settle; }
+leads_to() { is_same_device "/dev/disk/$1" "/dev/shoal/$2" || die "$1 leads to $(readlink "/dev/disk/$1"), not to $2"; }
+copy_volume() { check dd if="/dev/shoal/$1" of="/dev/shoal/$2" bs=1M count="${3-1}" oflag=direct status=none; }
+
+# owns_links VOLUME OTHER...: the $links stay with the volume, whichever device has had the last event.
 owns_links() {
-  for name in "$1" "$2"; do
-    udevadm trigger --settle "$(realpath "/dev/shoal/$name")"
-    for link in by-uuid/$uuid by-label/origin; do check is_same_device "/dev/disk/$link" "/dev/shoal/$1"; done
+  for name in "$@"; do
+    probe "$name"
+    for link in $links; do leads_to "$link" "$1"; done
   done
 }
 
 copies() {
-  step "neither a clone nor another copy takes the links of its origin"
-  new_volume origin 16 ublk
+  step "an origin that appears after its clone gets the links, and a copy does not take them"
   uuid=0a1b2c3d-0000-4000-8000-000000000002
+  links="by-uuid/$uuid by-label/origin"
+  new_volume older 16 ublk
+  new_volume origin 16 ublk
   mkfs.ext4 -q -L origin -U $uuid /dev/shoal/origin
   post volumes/origin/clones '{"names":["clone"]}'
-  attach clone ublk
-  owns_links origin clone
-  new_volume copy 16 ublk
-  dd if=/dev/shoal/origin of=/dev/shoal/copy bs=1M count=1 oflag=direct status=none
-  owns_links origin copy
-  detach copy
   detach origin
-  owns_links clone clone
+  attach clone ublk
+  owns_links clone
   attach origin ublk
-  owns_links origin clone
+  udevadm settle
+  new_volume copy 16 nbd
+  copy_volume origin copy
+  probe copy
+  leads_to "by-uuid/$uuid" origin
+  owns_links origin clone copy
+
+  step "nor does a copy in an older volume, or a loop device"
+  copy_volume origin older
+  loop=$(losetup --find --show --read-only /dev/shoal/origin)
+  owns_links origin older
+  losetup --detach "$loop"
+
+  step "the links pass on with a detach, and return with the origin"
+  detach origin
+  udevadm settle
+  leads_to "by-uuid/$uuid" clone
+  attach origin ublk
+  owns_links origin older clone
+
+  step "a copy with a new UUID gets its own link, but not that of the label"
+  check mkfs.ext4 -q -F -L origin -U "${uuid%2}3" /dev/shoal/copy
+  probe copy
+  leads_to "by-uuid/${uuid%2}3" copy
+  leads_to by-label/origin origin
+}
+
+partition_copies() {
+  step "the partitions of a copy do not take the links of their origins"
+  uuid=0a1b2c3d-0000-4000-8000-000000000004
+  links="by-uuid/$uuid by-partuuid/$uuid by-partlabel/data"
+  new_volume spare 4 ublk
+  new_volume parted 4 ublk
+  echo "start=2048, size=4096, uuid=$uuid, name=data" | check sfdisk -q --label gpt --no-tell-kernel /dev/shoal/parted
+  probe parted
+  check mkfs.ext4 -q -U $uuid /dev/shoal/parted-part1
+  owns_links parted-part1
+  copy_volume parted spare 4
+  probe spare
+  owns_links parted-part1 spare-part1
 }
 
 # run_container NAME RULE: starts a container that may create device files, and use the devices of the rule.
@@ -206,7 +247,7 @@ container_node() {
 step "a peer with udev"
 start_machine
 failed=
-for trial in container_node nvme_export nvme_forms iscsi_export activation copies; do
+for trial in container_node nvme_export nvme_forms iscsi_export activation copies partition_copies; do
   $trial &
   wait $! || failed="$failed $trial"
 done
