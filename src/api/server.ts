@@ -29,11 +29,15 @@ const bodyBytesMax = 1024 * 1024
 const fieldLengthMax = 255
 const metricsType = 'text/plain; version=0.0.4; charset=utf-8'
 
-/** Creates the server without listening. `version` appears in the OpenAPI document. */
+/**
+ * Creates the server without listening. `version` appears in the OpenAPI document. Every operation waits
+ * for `started`, but the probes, the metrics and the console's files do not.
+ */
 export async function createServer(
   services: Services,
   version: string,
   log?: FastifyBaseLogger,
+  started?: Promise<void>,
 ): Promise<FastifyInstance> {
   const app: FastifyInstance = fastify({
     bodyLimit: bodyBytesMax,
@@ -47,6 +51,9 @@ export async function createServer(
   })
   compileSchemasLazily(app)
   acceptFiles(app)
+  app.addHook('onRequest', async ({ routeOptions }) => {
+    if (routeOptions.config.operation !== undefined) await started
+  })
   guardRoutes(app, services)
   forwardRequests(app, services)
   app.setErrorHandler((error: FastifyError, request, reply) => {

@@ -190,7 +190,7 @@ export class Control {
     this.#leaderLoops = new LeaderLoops({ ...this.#init, cluster, services, peer: this.peer })
     this.#maintenance = this.#makeMaintenance(cluster, services)
     this.#history = services.history
-    this.#app = await createServer(services, programVersion(), log)
+    this.#app = await createServer(services, programVersion(), log, link.firstStart)
     await listen(this.#app, this.#apiSocket, group)
     writePidFile(paths.controlPid, process.pid)
     // This precedes readiness, so that a container engine that starts next finds the plugin.

@@ -17,7 +17,7 @@ import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { ApiClient } from '../../src/api/client.ts'
-import { poll, systemClock } from '../../src/common/clock.ts'
+import { systemClock } from '../../src/common/clock.ts'
 import { loadConfig } from '../../src/common/config.ts'
 import { ConfigReport } from '../../src/common/config-report.ts'
 import { createLog } from '../../src/common/log.ts'
@@ -29,7 +29,6 @@ import type { DataRunner } from '../../src/daemon/data-process/link.ts'
 import { DataProcess } from '../../src/daemon/data-process/process.ts'
 import { noGossip } from '../../src/daemon/gossip/port.ts'
 import { failure } from '../helpers/fixtures/api-fixture.ts'
-import { hangGuardMs } from '../helpers/hang-guard.ts'
 
 const control = suite('control')
 const root = mkdtempSync(join(tmpdir(), 'shoal-control-'))
@@ -43,7 +42,7 @@ const noData: DataRunner = {
   signal: () => false,
 }
 
-function createDaemon(dir: string, flags: Record<string, string> = {}, hasData = false): Control {
+function createDaemon(dir: string, flags: Record<string, string> = {}, process = noData): Control {
   const paths = peerPaths(dir)
   return new Control({
     stopDaemon: () => undefined,
@@ -56,7 +55,7 @@ function createDaemon(dir: string, flags: Record<string, string> = {}, hasData =
     random: seededRandom(1),
     log: createLog('error'),
     loops: new Loops(systemClock, createLog('error')),
-    process: hasData ? new DataProcess(paths) : noData,
+    process,
     gossip: noGossip,
     onOutdated: () => undefined,
   })
@@ -108,15 +107,11 @@ control('other users cannot read state or logs or use the sockets', async () => 
   const daemon = createDaemon(
     dir,
     { 'net.listen': '127.0.0.1:0', 'api.group': 'no-such-group' },
-    true,
+    new DataProcess(peerPaths(dir)),
   )
   await daemon.start()
   try {
     const api = new ApiClient(join(dir, 'run/shoal.sock'))
-    assert.ok(
-      await poll(hangGuardMs, 50, () => daemon.peer.isConnected || undefined),
-      'no data process',
-    )
     await api.call('cluster.init', { body: { name: 'c' } })
     const names = readdirSync(dir, { recursive: true, encoding: 'utf8' })
     for (const name of ['cluster.json', 'data.lock', 'log/data.log', 'run/nbd.sock'])
@@ -130,6 +125,31 @@ control('other users cannot read state or logs or use the sockets', async () => 
   } finally {
     await daemon.stop()
   }
+})
+
+control('a request waits for a data process that is starting, also after a restart', async () => {
+  const dir = join(root, 'eager')
+  const api = new ApiClient(join(dir, 'run/shoal.sock'))
+  const requests = [
+    () => api.call('cluster.init', { body: { name: 'c' } }),
+    () => api.call('token.create', { body: { name: 'first', role: 'viewer', ttl_ms: 60_000 } }),
+  ]
+  for (const request of requests) {
+    const flags = { 'net.listen': '127.0.0.1:0' }
+    const daemon = createDaemon(dir, flags, new DataProcess(peerPaths(dir)))
+    await daemon.start()
+    assert.not(daemon.peer.isConnected)
+    await request().finally(() => daemon.stop())
+  }
+})
+
+control('a request does not wait for a data process that has failed to start', async () => {
+  const dir = join(root, 'failing')
+  const daemon = createDaemon(dir, {}, { ...noData, lastLogLine: () => 'the port is in use' })
+  await daemon.start()
+  const request = new ApiClient(join(dir, 'run/shoal.sock')).call('volume.list')
+  const error = await failure(request, 'unavailable').finally(() => daemon.stop())
+  assert.match(error.why ?? '', 'the port is in use')
 })
 
 control.run()

@@ -37,6 +37,8 @@ const hungMsMax = 60_000
 const restartBackoff = new Backoff(100, 10_000)
 /** How long the data process must have run for the restart backoff to be reset. */
 const healthyRunMs = 2_000
+/** How long the first start may delay requests. The CLI waits 35 s for a reply. */
+const firstStartMsMax = 30_000
 
 /** Starts and signals the data process. `DataProcess` implements it; tests use a fake. */
 export interface DataRunner {
@@ -74,6 +76,7 @@ export interface DataLinkInit {
 export class DataLink implements DataPort {
   readonly #init: DataLinkInit
   readonly #stopping = new AbortController()
+  readonly #firstStart = Promise.withResolvers<void>()
   #client: DataClient | undefined
   #hasStarted = false
   /** The number of starts since the last healthy run. */
@@ -100,6 +103,14 @@ export class DataLink implements DataPort {
     return this.#client !== undefined
   }
 
+  /**
+   * Resolves when the first connection has been made, the first data process has failed, or the start
+   * takes too long. From then on, a request that fails reports a real fault.
+   */
+  get firstStart(): Promise<void> {
+    return this.#firstStart.promise
+  }
+
   request<M extends MethodName>(
     method: M,
     params: DataMethods[M]['params'],
@@ -116,6 +127,7 @@ export class DataLink implements DataPort {
   }
 
   start(): void {
+    void this.firstStart.then(this.#init.clock.after(firstStartMsMax, this.#firstStart.resolve))
     this.#running = this.#run()
   }
 
@@ -125,6 +137,7 @@ export class DataLink implements DataPort {
    */
   async stop(limitMs: number, withCluster = false): Promise<void> {
     this.#stopping.abort()
+    this.#firstStart.resolve()
     const shutdown = this.#client
       ?.request('shutdown', { deadline_ms: limitMs, ...(withCluster && { with_cluster: true }) })
       .catch(() => undefined)
@@ -180,6 +193,7 @@ export class DataLink implements DataPort {
       this.#unansweredMs = 0
       log.info({ pid: hello.pid, version: hello.version }, 'attached to the data process')
       this.#init.onConnect(hello)
+      this.#firstStart.resolve()
       this.#scheduleHeartbeat(client)
       return ended
     } catch (thrown) {
@@ -247,6 +261,7 @@ export class DataLink implements DataPort {
     if (this.#hasStarted) {
       this.#lastLogLine = process.lastLogLine()
       log.warn({ last_log_line: this.#lastLogLine }, 'the data process exited')
+      this.#firstStart.resolve()
     }
     if (this.#servedMs >= healthyRunMs) this.#starts = 0
     await sleep(restartBackoff.delayMs(this.#starts++), this.#stopping.signal)
@@ -260,6 +275,7 @@ export class DataLink implements DataPort {
       log.info('started the data process')
     } catch (thrown) {
       log.error({ err: thrown }, 'failed to start the data process')
+      this.#firstStart.resolve()
       await sleep(restartBackoff.maxMs, this.#stopping.signal)
     }
   }
