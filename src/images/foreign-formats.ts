@@ -1,5 +1,5 @@
-// Names the formats that people try to import and QEMU cannot read. `inspectImage` calls this module after it
-// has refused a file, so that an intact file is not reported as damaged. It never decides what is accepted.
+// Names the formats that people try to import and QEMU cannot read. `inspectImage` uses it so that such a file
+// is neither reported as damaged nor taken for a raw image.
 
 import { type FileHandle, open, stat } from 'node:fs/promises'
 import { ShoalError } from '../common/errors.ts'
@@ -35,6 +35,8 @@ const signatures: Signature[] = [
   { magic: '7z\xbc\xaf\x27\x1c', title: 'a 7-Zip archive', next: unpack('7z') },
   { magic: 'Rar!\x1a\x07', title: 'a RAR archive', next: unpack('unrar') },
   { magic: '\x89LZO\0', title: 'an lzop file', next: unpack('lzop') },
+  { magic: '\x04\x22\x4d\x18', title: 'an LZ4 file', next: unpack('lz4') },
+  { magic: 'LZIP\x01', title: 'an lzip file', next: unpack('lzip') },
 ]
 
 /** Enough for the signatures, and for the extents in the descriptor of a VMDK. */
@@ -51,11 +53,16 @@ const vhdx = {
   hasParentFlag: 2,
 }
 
+/** Returns the format of a regular file, if it is one of those here. */
+export async function foreignFormatOf(path: string): Promise<ForeignFormat | undefined> {
+  if (!(await stat(path).catch(() => null))?.isFile()) return undefined
+  // QEMU reports why a file cannot be read.
+  return identify(path).catch(() => undefined)
+}
+
 /** Returns the error that names the format of a regular file, or null if it is none of those here. */
 export async function foreignFormatError(path: string): Promise<ShoalError | null> {
-  if (!(await stat(path).catch(() => null))?.isFile()) return null
-  // A file that cannot be read has already been refused with the cause.
-  const format = await identify(path).catch(() => undefined)
+  const format = await foreignFormatOf(path)
   if (!format) return null
   return new ShoalError('bad_request', `${path} is ${format.title}, and cannot be imported`, {
     next: format.next,

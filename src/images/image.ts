@@ -8,7 +8,7 @@ import { contentOf, contentStartBytes } from '../filesystems/content-size.ts'
 import type { PartitionTable } from '../filesystems/partition-table.ts'
 import { native, unwrap } from '../native.ts'
 import { refuseDamaged } from './damage.ts'
-import { foreignFormatError } from './foreign-formats.ts'
+import { foreignFormatError, foreignFormatOf } from './foreign-formats.ts'
 import {
   detectFormat,
   isAddress,
@@ -32,7 +32,7 @@ export interface ImageOptions {
   format?: string | undefined
   /** Whether the image may name other files. It could copy any file of this machine into the volume. */
   followsReferences?: boolean
-  /** Accepts a source that is in use, or that is shorter than expected but may be meant to be. */
+  /** Accepts a source that is in use, or a raw one that seems to be truncated or packed. */
   isForced?: boolean
   /** Whether no other program can reach the files, so that they need no guard. */
   isPrivate?: boolean
@@ -109,6 +109,7 @@ function pathsOf(layer: Layer): string[] {
 async function readChain(path: string, options: ImageOptions): Promise<Layer[]> {
   if (options.format === undefined) refuseExtent(path)
   if (options.format === undefined) await refusePacked(path)
+  if (options.format === 'raw' && !options.isForced) await refuseFalseRaw(path)
   const top = await readLayer(path, options.format ?? (await detectFormat(path)))
   const own = [path, ...(options.extents ?? [])]
   const other = top.backing?.path ?? top.files.find(file => !own.includes(file.path))?.path
@@ -140,16 +141,34 @@ export async function containerOfFile(path: string): Promise<string | undefined>
   return unwrap(await transfer.openImage(file.fd).finally(() => transfer.close())).container
 }
 
+/** Returns whether a container is a compressed file, an archive or a stream, and no format of images. */
+export function isPacking(container: string | undefined): container is string {
+  return container !== undefined && !['qcow2', 'VMDK', 'VHDX'].includes(container)
+}
+
+/**
+ * Refuses a file that is said to be raw, but begins like a packed file or a backup. It is not unpacked
+ * instead, because a guest can write such a beginning to its disk.
+ */
+async function refuseFalseRaw(path: string): Promise<void> {
+  const container = await containerOfFile(path)
+  const title = isPacking(container) ? `a ${container} file` : (await foreignFormatOf(path))?.title
+  if (title === undefined) return
+  throw new ShoalError('refused', `${path} does not look like a raw image, but like ${title}`, {
+    next: 'if it is packed, omit --format or give it its usual ending, such as .gz; if the disk itself begins like that, add --force',
+  })
+}
+
 /** Refuses a compressed file, an archive or a stream, which qemu-img would take for a raw image. */
 async function refusePacked(path: string): Promise<void> {
   const container = await containerOfFile(path)
-  if (container === undefined || ['qcow2', 'VMDK', 'VHDX'].includes(container)) return
+  if (!isPacking(container)) return
   const isStream = ['Shoal stream', 'rbd diff'].includes(container)
   const remedy = isStream
     ? 'pass it to "shoal snapshot receive"'
     : 'unpack it and import the image inside'
   throw new ShoalError('bad_request', `${path} is a ${container} file, not a disk image`, {
-    next: `${remedy}; if it is a raw disk, name the unpacked file and add --format raw`,
+    next: `${remedy}; if it is a raw disk, add --format raw --force`,
   })
 }
 

@@ -39,6 +39,8 @@ const descriptorBytes = 2 ** 21
 const noRangesStatus = 33
 /** The exit status of curl if it has received only a part of the file. */
 const partialFileStatus = 18
+/** The exit statuses of curl if a connection has stalled, or was not closed properly. */
+const abruptEndStatuses = [28, 56]
 /** The pauses between the attempts of a download whose server is unavailable. */
 const pausesMs = [500, 1000, 2000, 4000, 8000, 16_000]
 const packedName = /\.(t?gz|t?xz|t?zst|t?bz2?|zip|tar|ova)$/i
@@ -265,6 +267,8 @@ export class Staging {
     const command = [
       ...['curl', '--disable', '--silent', '--show-error', '--fail', '--globoff', '--location'],
       ...['--proto', protocols, '--speed-limit', '1', '--speed-time', '120'],
+      // curl would drop whatever follows the announced length, so it reads until the server closes.
+      ...['--ignore-content-length', '--header', 'Connection: close'],
       ...['--dump-header', headers, '--output', path, ...flags, '--config', '-'],
     ]
     const curl = start(command, 'pipe')
@@ -278,9 +282,24 @@ export class Staging {
     curl.child.stdin!.on('error', () => undefined).end(line)
     const exit = await this.#watch('download', curl, path, () => lengthIn(headers))
     this.#response = await lastResponseIn(headers)
-    // curl is content with any part of the file that the server has announced as a range.
-    const [size, length] = [await sizeOf(path), await lengthIn(headers)]
-    if (exit.status !== 0 || size >= (length ?? 0)) return exit
+    return this.#checkLength(exit, await sizeOf(path), await lengthIn(headers))
+  }
+
+  /**
+   * Returns how a transfer has ended, given the file's `size` and the `length` that the server announced.
+   * @throws ShoalError `bad_request` if the server has sent more, so that the true length is unknown.
+   */
+  #checkLength(exit: Exit, size: number, length: number | null): Exit {
+    const hasEnded = exit.status === 0 || abruptEndStatuses.includes(exit.status!)
+    if (length === null || !hasEnded || !/^HTTP\S+ 2/.test(this.#response)) return exit
+    if (size > length) {
+      throw new ShoalError('bad_request', `the server of ${redact(this.#source)} is faulty`, {
+        why: `it announced ${length} bytes, but sent ${size}`,
+        next: 'get the file in another way, compare its checksum, and import that copy',
+      })
+    }
+    if (size === length) return { ...exit, status: 0 }
+    if (exit.status !== 0) return exit
     return {
       ...exit,
       status: partialFileStatus,
@@ -430,7 +449,11 @@ async function headerIn(path: string, name: string): Promise<string | null> {
 /** Returns the length of the whole file, also from the response to a range. */
 async function lengthIn(path: string): Promise<number | null> {
   const range = await headerIn(path, 'content-range')
-  return Number(range?.split('/')[1] ?? (await headerIn(path, 'content-length'))) || null
+  if (range === null)
+    return Number.parseInt(`${await headerIn(path, 'content-length')}`, 10) || null
+  // If the server does not know the length, the file reaches at least to the end of the range.
+  const [, last, length] = /(\d*)\/(\d*)/.exec(range) ?? []
+  return Number(length) || (last ? Number(last) + 1 : null)
 }
 
 /** Returns what identifies the version of the file, or null if the server does not say. */

@@ -23,7 +23,7 @@ const importFields = {
     Type.String({ maxLength: 255, description: 'SHA-256 or SHA-512 of the file, in hex' }),
   ),
   encrypt: Encrypt,
-  force: option('accept a raw image that seems to be truncated'),
+  force: option('accept a raw image that seems to be truncated or packed'),
   verify: option('compare the volume with the image; default: true'),
   allow_unencrypted_files: option('store the image unencrypted, also for an encrypted volume'),
 }

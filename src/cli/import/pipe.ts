@@ -5,6 +5,7 @@
 import { isatty } from 'node:tty'
 import { ShoalError } from '../../common/errors.ts'
 import { parseSize } from '../../common/units.ts'
+import { isPacking } from '../../images/image.ts'
 import { isInvalidStream } from '../transfer.ts'
 import type { CopyOptions, Destination } from './destination.ts'
 
@@ -32,16 +33,20 @@ export function pipedSize(format: string | undefined, size: string | undefined):
   return parseSize(size)
 }
 
-/** Creates a volume from `size` bytes. `isRaw` accepts input that looks like another format. */
+/**
+ * Creates a volume from `size` bytes. `isRaw` accepts input that looks like another format of images, and
+ * with `isForced` also input that looks packed.
+ */
 export async function importPipe(
   destination: Destination,
-  { size, isRaw }: { size: number; isRaw: boolean },
+  { size, isRaw, isForced }: { size: number; isRaw: boolean; isForced: boolean },
   options: CopyOptions,
 ): Promise<void> {
   const refuseContainer = (container: string | undefined) => {
-    if (container === undefined || isRaw) return
+    const needsForce = isPacking(container)
+    if (container === undefined || (isRaw && (isForced || !needsForce))) return
     throw new ShoalError('bad_request', `the input is a ${container} file, not a raw image`, {
-      next: 'unpack it in the pipe, or import an image from a file; to import these bytes as they are, add --format raw',
+      next: `unpack it in the pipe, or import an image from a file; to import these bytes as they are, add --format raw${needsForce ? ' --force' : ''}`,
     })
   }
   await destination.importInput(size, refuseContainer, options).catch(thrown => {

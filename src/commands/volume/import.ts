@@ -111,7 +111,8 @@ export default class VolumeImport extends ShoalCommand {
       description: 'read the backing files and extents that the image names',
     }),
     force: Flags.boolean({
-      description: 'accept a source that is in use, or a raw one that seems to be truncated',
+      description:
+        'accept a source that is in use, or a raw one that seems to be truncated or packed',
     }),
     'no-verify': Flags.boolean({ description: 'do not compare the volume with the source' }),
   }
@@ -188,7 +189,8 @@ export default class VolumeImport extends ShoalCommand {
     const size = pipedSize(flags.format, flags.size)
     this.#warn(sectorWarning(undefined, destination.target.block_size))
     const options = copyOptions(flags)
-    await importPipe(destination, { size, isRaw: flags.format === 'raw' }, options)
+    const input = { size, isRaw: flags.format === 'raw', isForced: flags.force }
+    await importPipe(destination, input, options)
     return { format: 'raw', verified: options.verifies, resumed: false, omitted: [] }
   }
 

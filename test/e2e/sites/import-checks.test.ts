@@ -24,8 +24,8 @@ const raw = join(dir, 'image.raw')
 writeFileSync(raw, sampleDisk(1))
 
 /** Returns the format of a file, or the error that refuses it. */
-const inspect = (file: string, format?: string) =>
-  inspectImage(file, { format }).then(image => image.format, String)
+const inspect = (file: string, format?: string, isForced = false) =>
+  inspectImage(file, { format, isForced }).then(image => image.format, String)
 
 test.after(() => rmSync(dir, { recursive: true }))
 
@@ -47,7 +47,8 @@ test('a compressed file or an archive is a raw image only on request', async () 
   assert.is(await inspect(raw), 'raw')
   for (const file of [`${raw}.gz`, `${raw}.zst`, `${raw}.ova`]) {
     assert.match(await inspect(file), 'not a disk image')
-    assert.is(await inspect(file, 'raw'), 'raw')
+    assert.match(await inspect(file, 'raw'), 'does not look like a raw image')
+    assert.is(await inspect(file, 'raw', true), 'raw')
   }
 })
 
@@ -55,14 +56,22 @@ test('a file that only QEMU takes for a raw image is one only on request', async
   const files = {
     'is no disk image': Buffer.from('<html>Please sign in.</html>\n'.repeat(40)),
     'does not look like a disk image': noise(2, 2 ** 20),
-    seSparse: Buffer.concat([Buffer.from('bebafeca00000000', 'hex')], 4096),
-    'a backup of Proxmox VE': Buffer.concat([Buffer.from('VMA\0')], 4096),
   }
   const file = join(dir, 'download.img')
   for (const [refusal, bytes] of Object.entries(files)) {
     writeFileSync(file, bytes)
     assert.match(await inspect(file), refusal)
     assert.is(await inspect(file, 'raw'), 'raw')
+  }
+})
+
+test('a file of a known format that QEMU cannot read is a raw image only by force', async () => {
+  const magics = { seSparse: 'bebafeca00000000', 'Proxmox VE': '564d4100', LZ4: '04224d18' }
+  const file = join(dir, 'download.img')
+  for (const [title, magic] of Object.entries(magics)) {
+    writeFileSync(file, Buffer.concat([Buffer.from(magic, 'hex')], 4096))
+    for (const format of [undefined, 'raw']) assert.match(await inspect(file, format), title)
+    assert.is(await inspect(file, 'raw', true), 'raw')
   }
 })
 
@@ -315,6 +324,26 @@ interface RangeReply {
 test('a part of a file is not taken for the whole download', async () => {
   assert.is(await download(range('a', { end: 4096 }), range('a')), digest)
   assert.is(await download(range('a', { end: 4096 })), 'io: the server sent 4096 of 65536 bytes')
+})
+
+test('a server that sends more than it has announced is refused', async () => {
+  // The surplus comes later, so that the announced part looks complete at first.
+  const understating: RequestListener = ({ socket }) => {
+    socket.write('HTTP/1.1 200 OK\r\ncontent-length: 4096\r\n\r\n')
+    socket.write(served.subarray(0, 4096))
+    setTimeout(() => socket.end(served.subarray(4096)), 100)
+  }
+  assert.is(await download(understating), 'bad_request: it announced 4096 bytes, but sent 65536')
+})
+
+test('a download follows a redirection, and is complete however its connection ends', async () => {
+  const moved: RequestListener = (_, response) =>
+    void response.writeHead(302, { location: '/b.raw' }).end('It has moved.')
+  const reset: RequestListener = ({ socket }) => {
+    socket.write(`HTTP/1.1 200 OK\r\ncontent-length: ${served.length}\r\n\r\n`)
+    socket.write(served, () => setTimeout(() => socket.resetAndDestroy(), 100))
+  }
+  assert.is(await download(moved, reset), digest)
 })
 
 test('a download does not mix the versions of two servers behind one address', async () => {

@@ -117,7 +117,8 @@ test('a raw image leaves and returns through pipes, and only with its exact size
     /ends after 3000000 of 4194304 bytes.*exit 2/s,
   )
   assert.match(await pipe('cat', '--size 2MiB'), /larger than 2097152 bytes.*exit 2/s)
-  assert.match(await pipe('gzip', '--size 4MiB'), /is a gzip file.*exit 2/s)
+  for (const flags of ['--size 4MiB', '--size 4MiB --format raw'])
+    assert.match(await pipe('gzip', flags), /is a gzip file.*exit 2/s)
   assert.match(await pipe('cat', '--size 4MiB --snapshot base'), 'exit 0')
   assert.is(await digestOf('piped@base'), await digestOf('a@mon'))
   const { ranges } = await api().call('snapshot.diff', {
