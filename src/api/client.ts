@@ -104,7 +104,7 @@ export class ApiClient {
     return client
   }
 
-  /** Makes each change of a volume or a snapshot fail, unless that is the one which was `shown`. */
+  /** Makes a change fail if it names another object than the one that was `shown`. */
   boundTo(shown: ShownObjects | undefined): this {
     this.#shown = shown
     return this
@@ -129,12 +129,12 @@ export class ApiClient {
     if (this.#checksVersion) await this.checkVersion()
     const { method, path } = endpoint(name)
     const timeoutMs = isQuickRead(name) ? this.#readTimeoutMs : this.#timeoutMs
-    const ifId = input.ifId ?? this.#shown?.ifIdOf(name, input)
     const reply = await this.#send(
       method,
-      fillPath(path, { ...input, ifId }),
+      fillPath(path, input),
       input.file ?? (input.body === undefined ? undefined : JSON.stringify(input.body)),
       timeoutMs,
+      method === 'GET' ? undefined : this.#shown?.headersOf(input),
     )
     if (reply.status >= 400) {
       const error = readProblem(reply)
@@ -207,9 +207,11 @@ export class ApiClient {
     path: string,
     payload: Payload,
     timeoutMs: number | undefined,
+    otherHeaders?: Record<string, string>,
   ): Promise<RawReply> {
     const signal = timeoutMs === undefined ? undefined : AbortSignal.timeout(timeoutMs)
     const headers = {
+      ...otherHeaders,
       ...(method !== 'GET' && this.acceptsRisks() && { [risksHeader]: 'yes' }),
       ...(this.#peer !== undefined && { [peerHeader]: this.#peer }),
       // A server that closes the connection during an upload would lose its own reply.

@@ -58,3 +58,6 @@ export const fileType = 'application/octet-stream'
 
 /** The header by which a request accepts that it worsens existing volumes. Its value is `yes`. */
 export const risksHeader = 'shoal-accept-risks'
+
+/** The header that lists the objects which a person was shown (`shown-objects.ts`). */
+export const shownHeader = 'shoal-shown'

@@ -22,12 +22,13 @@ import {
   refuseSelectingLabels,
 } from './access/scope-leaks.ts'
 import { coerce } from './coerce.ts'
-import { type Endpoint, keyHeader, parseEndpoint, risksHeader } from './endpoints.ts'
+import { type Endpoint, keyHeader, parseEndpoint, risksHeader, shownHeader } from './endpoints.ts'
 import { RepeatedRequests } from './repeated-requests.ts'
 import { withBounds } from './request-bounds.ts'
 import { riskySchema } from './risks.ts'
 import { withChanged, withPages } from './route-forms.ts'
 import type { Services } from './services.ts'
+import { shownCheckOf } from './shown-checks.ts'
 import { fileOf, fileSchema } from './uploads.ts'
 
 /** What a handler receives: the daemon's services and the validated request. */
@@ -263,18 +264,27 @@ function withIfId(route: Route): Route {
 
 /**
  * Runs a change in which each name of a volume or a snapshot means one object. Its first commit looks
- * the names up again, so that it cannot act on a volume that has been renamed or deleted meanwhile.
+ * the names up again, so that it cannot act on a volume that has been renamed or deleted meanwhile, or
+ * on another object than a person was shown.
  */
-function runWithFixedNames(route: Route, input: AnyInput, operation: string, needsQuorum: boolean) {
+function runWithFixedNames(
+  route: Route,
+  input: AnyInput,
+  request: FastifyRequest,
+  needsQuorum: boolean,
+) {
+  const operation = request.routeOptions.config.operation!
+  const checkShown = shownCheckOf(request.headers[shownHeader], input.caller)
   const { if_id: id } = input.query as { if_id?: number }
   const expected: [string, number][] =
     id === undefined ? [] : [[subjectsOf(operation, input as NamingRequest)[0]!, id]]
   // Some handlers leave the lookup to the data process, so it also precedes them.
   const lookUp = (state: ClusterState) => {
+    checkShown?.(state)
     for (const name of fixedNames()) (isSnapshotName(name) ? findSnapshot : findVolume)(state, name)
   }
   const run = () => route.run(input)
-  const isChecked = needsQuorum || id !== undefined
+  const isChecked = needsQuorum || id !== undefined || checkShown !== undefined
   return withFixedNames(
     expected,
     isChecked ? () => input.services.cluster.provided(lookUp, run) : run,
@@ -325,8 +335,7 @@ async function runChange(
   const key = request.headers[keyHeader]
   const { caller, params, query, body } = input
   const content = [route.endpoint, params, query, body]
-  const run = () =>
-    runWithFixedNames(route, input, request.routeOptions.config.operation!, needsQuorum)
+  const run = () => runWithFixedNames(route, input, request, needsQuorum)
   const once =
     needsQuorum && typeof key === 'string'
       ? () => repeated.once({ key, caller, content }, run)

@@ -2,14 +2,16 @@
 // meanwhile a script can give a name to another object. The CLI's prompt and the console's dialog pass all
 // their text through here, so that no command and no action has to say which objects it means.
 import { ShoalError } from '../common/errors.ts'
+import { mutant } from '../common/mutants.ts'
 import type { Identity } from '../state/identities.ts'
-import { acceptsIfId, type NamingRequest, subjectsOf } from './access/scope.ts'
-import { type EndpointName, endpoint } from './endpoints.ts'
+import { shownHeader } from './endpoints.ts'
 
 /** The most names in one call of `identity.list`. */
 export const namesPerRequestMax = 1_000
 /** No object has a longer name. */
 export const nameLengthMax = 256
+/** Servers and proxies limit the size of a header. */
+const headerLengthMax = 4_000
 
 /** Calls `identity.list`. */
 export type IdentityLookup = (names: string[]) => Promise<Identity[]>
@@ -18,14 +20,20 @@ export type IdentityLookup = (names: string[]) => Promise<Identity[]>
 export class ShownObjects {
   readonly #lookUp: IdentityLookup
   readonly #shown = new Map<string, Identity>()
+  /** A change may alter what identifies these objects, such as the settings of a schedule. */
+  readonly #changed = new Set<Identity>()
 
   constructor(lookUp: IdentityLookup) {
     this.#lookUp = lookUp
   }
 
-  /** Records the objects whose names occur in `text`. A name keeps the first object that it had. */
-  async note(text: string): Promise<void> {
-    for (const one of await this.#identify(namesIn(text)))
+  /**
+   * Records the objects whose names occur in `text`, and those called `others`. A name keeps the first
+   * object that it had.
+   */
+  async note(text: string, others: readonly string[] = []): Promise<void> {
+    if (mutant('ShownForgotten')) return
+    for (const one of await this.#identify([...namesIn(text), ...others]))
       if (!this.#shown.has(keyOf(one))) this.#shown.set(keyOf(one), one)
   }
 
@@ -34,26 +42,32 @@ export class ShownObjects {
    * @throws ShoalError `conflict`.
    */
   async verify(): Promise<void> {
-    const names = new Set([...this.#shown.values()].map(one => one.name))
-    for (const now of await this.#identify([...names])) {
-      const shown = this.#shown.get(keyOf(now))
-      if (!shown || shown.id === now.id) continue
-      throw new ShoalError('conflict', `${keyOf(now)} is not the one that you were shown`, {
-        why: 'it was replaced while you were asked; nothing was changed',
-        next: `look at ${keyOf(now)} again, and then start over`,
-      })
+    const shown = [...this.#shown.values()]
+    refuseReplaced(shown, await this.#identify(shown.map(one => one.name)))
+    this.#changed.clear()
+  }
+
+  /**
+   * Returns the header with which the peer repeats `verify` in the commit of a change, for the objects
+   * that the request names. Those that do not fit into it are covered by `verify` alone.
+   */
+  headersOf(request: { params?: unknown; body?: unknown }): Record<string, string> {
+    const names = new Set(namesIn(JSON.stringify([request.params, request.body])))
+    const entries: string[] = []
+    let length = 0
+    for (const one of this.#shown.values()) {
+      if (!names.has(one.name) || this.#changed.has(one)) continue
+      const entry = JSON.stringify(one)
+      length += entry.length + 1
+      if (length > headerLengthMax) break
+      entries.push(entry)
+      if (one.kind !== 'volume' && one.kind !== 'snapshot') this.#changed.add(one)
     }
+    return entries.length > 0 ? { [shownHeader]: `[${entries.join()}]` } : {}
   }
 
-  /** Returns the `if_id` of a request, which covers the moment between `verify` and the change. */
-  ifIdOf(operation: EndpointName, input: { params?: unknown; body?: unknown }): number | undefined {
-    if (endpoint(operation).method === 'GET' || !acceptsIfId(operation)) return undefined
-    const [name] = subjectsOf(operation, { query: {}, ...input } as NamingRequest)
-    const shown = this.#shown.get(`volume ${name}`) ?? this.#shown.get(`snapshot ${name}`)
-    return shown && Number(shown.id)
-  }
-
-  async #identify(names: string[]): Promise<Identity[]> {
+  async #identify(all: string[]): Promise<Identity[]> {
+    const names = [...new Set(all)].filter(name => name !== '' && name.length <= nameLengthMax)
     const found: Identity[] = []
     for (let at = 0; at < names.length; at += namesPerRequestMax)
       found.push(...(await this.#lookUp(names.slice(at, at + namesPerRequestMax))))
@@ -61,13 +75,25 @@ export class ShownObjects {
   }
 }
 
+/** @throws ShoalError `conflict` if one of the `present` objects has taken the name of one that was `shown`. */
+export function refuseReplaced(shown: readonly Identity[], present: readonly Identity[]): void {
+  const ids = new Map(shown.map(one => [keyOf(one), one.id]))
+  const successor = present.find(one => (ids.get(keyOf(one)) ?? one.id) !== one.id)
+  if (!successor) return
+  throw new ShoalError('conflict', `${keyOf(successor)} is not the one that you were shown`, {
+    why: 'it was replaced while you were asked; nothing was changed',
+    next: `look at ${keyOf(successor)} again, and then start over`,
+  })
+}
+
 function keyOf({ kind, name }: Identity): string {
   return `${kind} ${name}`
 }
 
-/** Returns the words of `text` that could be names. `VOLUME@SNAPSHOT` also names the volume. */
+/** Returns the words of `text` that could be names or paths. `VOLUME@SNAPSHOT` also names the volume. */
 function namesIn(text: string): string[] {
   const words = text.match(/\w[\w.:@~+-]*/g) ?? []
+  const paths = text.match(/(?<![\w/:])\/[\w/.:@~+-]*\w/g) ?? []
   const names = words.flatMap(word => [word, ...word.split(/[@:]/), word.replace(/[.:]$/, '')])
-  return [...new Set(names)].filter(name => name !== '' && name.length <= nameLengthMax)
+  return [...names, ...paths]
 }

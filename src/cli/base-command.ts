@@ -239,26 +239,28 @@ export abstract class ShoalCommand extends PrintingCommand {
   }
 
   /**
-   * Requires the operator to confirm `action` with `name`; see `confirm`.
+   * Requires the operator to confirm `action` with `name`; see `confirm`. `others` are the names of
+   * affected objects that the text omits.
    * @throws ShoalError `conflict` if a name has passed to another object while the prompt was open.
    */
   protected async confirmDestructive(
     action: string,
     name: string,
     flags: ConfirmValues,
+    others?: readonly string[],
   ): Promise<void> {
-    if (mayPrompt(flags)) await this.#note(`${action} ${name}`)
+    if (mayPrompt(flags)) await this.#note(`${action} ${name}`, others)
     await confirm(action, name, flags)
     await this.#shown?.verify()
     this.#isConfirmed = true
   }
 
-  async #note(text: string): Promise<void> {
+  async #note(text: string, others?: readonly string[]): Promise<void> {
     this.#shown ??= new ShownObjects(names =>
       this.#connect(this.#flags).call('identity.list', { body: { names } }),
     )
     // Some commands work without a daemon or a cluster. The others report the cause themselves.
-    await this.#shown.note(text).catch(thrown => {
+    await this.#shown.note(text, others).catch(thrown => {
       if (!(thrown instanceof ShoalError)) throw thrown
     })
   }

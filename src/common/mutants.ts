@@ -36,6 +36,7 @@ export const mutants = {
   RetriesAtOnce: 'a workload that cannot start is tried again without a delay',
   NeverRetries: 'a peer on which a start has failed does not try again',
   ReadsForgotten: 'a transaction commits although something that it has read has changed',
+  ShownForgotten: 'a prompt or a dialog does not record which objects it shows',
   ReferencesUnchecked: 'a transaction deletes an object that a document refers to',
   TaskUnfenced: 'a step commits although its task has been cancelled or has moved',
   TaskStaysOnDeadPeer: 'no other peer continues the task of a peer that is down',

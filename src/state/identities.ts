@@ -26,8 +26,9 @@ function named<T extends { name: string }>(records: readonly T[], name: string):
 }
 
 /** Identifies a record without an ID by what it stands for. `settings` must contain no secret. */
-function digestOf(settings: object | undefined): string | undefined {
-  return settings && createHash('sha256').update(JSON.stringify(settings)).digest('hex').slice(-16)
+function digestOf(settings: object | string | undefined): string | undefined {
+  if (settings === undefined) return undefined
+  return createHash('sha256').update(JSON.stringify(settings)).digest('hex').slice(-16)
 }
 
 /** The kinds that a token for some volumes may see, if the name has its prefix. */
@@ -44,10 +45,11 @@ const volumeKinds: Record<string, Finder> = {
 const clusterKinds: Record<string, Finder> = {
   peer: (state, name) => named(state.peers, name)?.id,
   policy: (state, name) => named(state.policies, name)?.id,
-  token: (state, name) => named(state.api_tokens, name)?.created_ms,
+  token: (state, name) => digestOf(named(state.api_tokens, name)?.hash),
   mirror: (state, name) => named(state.sites.mirrors, name)?.created_ms,
   remote: (state, name) => named(state.sites.remotes, name)?.cluster,
-  service: (state, name) => allServices(state).find(one => serviceName(state, one) === name)?.id,
+  service: (state, name) =>
+    allServices(state).find(one => serviceName(state, one) === name)?.identity,
   project: (state, name) => {
     const project = projects.get(state, name)
     return project && (project.id ?? 0)
@@ -55,18 +57,25 @@ const clusterKinds: Record<string, Finder> = {
   'backup target': (state, name) => digestOf(named(state.sites.targets, name)?.place),
   schedule: (state, name) => digestOf(named(namedSchedules(state), name)),
   'alert target': (state, name) => digestOf(named(state.alerts.targets, name)?.channel),
+  'reserved name': (state, name) => {
+    const holds = state.held_names.filter(one => one.claim.name === name)
+    return holds.length > 0 ? digestOf(holds) : undefined
+  },
   host: (state, name) => digestOf(named(state.iscsi.hosts, name)?.initiators),
 }
 
-/** Returns the objects that are called `name`. With `isOnlyVolumes`, only volumes and snapshots. */
+/**
+ * Returns the objects that are called `name`. `isOnlyVolumes` selects volumes and snapshots, and `kind`
+ * one kind, so that a transaction does not depend on the tables of the others.
+ */
 export function identitiesOf(
   state: ClusterState,
   name: string,
-  isOnlyVolumes: boolean,
+  wanted: { isOnlyVolumes: boolean; kind?: string | undefined },
 ): Identity[] {
-  const finders = isOnlyVolumes ? volumeKinds : { ...volumeKinds, ...clusterKinds }
+  const finders = wanted.isOnlyVolumes ? volumeKinds : { ...volumeKinds, ...clusterKinds }
   return Object.entries(finders).flatMap(([kind, find]) => {
-    const id = find(state, name)
+    const id = (wanted.kind ?? kind) === kind ? find(state, name) : undefined
     return id === undefined ? [] : [{ name, kind, id: String(id) }]
   })
 }

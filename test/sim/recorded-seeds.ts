@@ -3,8 +3,11 @@ import type { Mutant as AnyMutant } from '../../src/common/mutants.ts'
 import type { Options } from './plan.ts'
 import { runSeed } from './run.ts'
 
-/** The mutants that the simulator detects. task-runner.test.ts detects the others. */
-export type Mutant = Exclude<AnyMutant, `Task${string}`>
+/**
+ * The mutants that the simulator detects. task-runner.test.ts and shown-objects.test.ts detect the
+ * others.
+ */
+export type Mutant = Exclude<AnyMutant, `Task${string}` | 'ShownForgotten'>
 
 interface Recorded {
   seed: number

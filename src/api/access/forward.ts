@@ -4,7 +4,7 @@
 import type { FastifyInstance } from 'fastify'
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterState } from '../../data/state.ts'
-import { eventStreamPath, keyHeader, peerHeader, risksHeader } from '../endpoints.ts'
+import { eventStreamPath, keyHeader, peerHeader, risksHeader, shownHeader } from '../endpoints.ts'
 import type { Services } from '../services.ts'
 import { throwIfTokenEnded } from './request-signal.ts'
 
@@ -48,7 +48,7 @@ export function forwardRequests(app: FastifyInstance, services: Services): void 
     const body = request.body === undefined ? undefined : JSON.stringify(request.body)
     throwIfTokenEnded(request)
     const signal = request.ended
-    const passed = [keyHeader, risksHeader].flatMap(name => {
+    const passed = [keyHeader, risksHeader, shownHeader].flatMap(name => {
       const value = headers[name]
       return typeof value === 'string' ? [[name, value]] : []
     })

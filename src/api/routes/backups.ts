@@ -568,9 +568,16 @@ export const backupRoutes = {
       endpoint: 'POST /v1/backups/delete',
       needsVoter: 'no_witness',
       summary: 'Delete a backup and the later ones of its chain, or all backups of a volume',
-      body: Type.Object({ ...selector, dry_run: Flag('only list what would be deleted') }),
+      body: Type.Object({
+        ...selector,
+        dry_run: Flag('only list what would be deleted'),
+        accept: Type.Optional(
+          Type.String({ description: 'fail unless the backups are those of this `plan`' }),
+        ),
+      }),
       reply: Type.Object({
         deleted: Type.Array(Type.String()),
+        plan: Type.String({ description: 'identifies this set of backups' }),
         owners: Type.Array(Type.String(), {
           description: 'the present names of the volumes whose backups they are',
         }),

@@ -1,8 +1,8 @@
 // The API route with which a prompt or a dialog finds out which objects it shows.
 import { Type } from 'typebox'
-import { IdentitySchema, identitiesOf } from '../../state/identities.ts'
-import { isInScope } from '../access/scope.ts'
+import { IdentitySchema } from '../../state/identities.ts'
 import { define } from '../route.ts'
+import { pathIdentities, visibleIdentities } from '../shown-checks.ts'
 import { nameLengthMax, namesPerRequestMax } from '../shown-objects.ts'
 
 /** The `identity.*` routes. */
@@ -23,9 +23,11 @@ export const identityRoutes = {
     async ({ services, caller, body }) => {
       await services.cluster.tryCatchUp()
       const state = await services.cluster.state()
-      return body.names
-        .filter(name => isInScope(caller, name))
-        .flatMap(name => identitiesOf(state, name, caller.prefix !== null))
+      const paths = await Promise.all(body.names.map(name => pathIdentities(caller, name)))
+      return [
+        ...body.names.flatMap(name => visibleIdentities(state, caller, name)),
+        ...paths.flat(),
+      ]
     },
   ),
 }

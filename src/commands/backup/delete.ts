@@ -1,5 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
+import { mayPrompt } from '../../cli/confirm.ts'
 import { abbreviate } from '../../cli/format/snapshots.ts'
 import { parseBackupName } from '../../cli/parse/site-flags.ts'
 import { ifExistsFlag } from '../../cli/repeatable.ts'
@@ -45,7 +46,11 @@ export default class BackupDelete extends ShoalCommand {
       selector.volume,
       flags,
     )
-    const result = await api.call('backup.delete', { body: { ...selector, dry_run: false } })
+    // A script means the backups that exist now, and a person those that the prompt has listed.
+    const accept = mayPrompt(flags) ? plan.plan : undefined
+    const result = await api.call('backup.delete', {
+      body: { ...selector, dry_run: false, accept },
+    })
     this.print(flags.json, { ...result, changed: true }, () =>
       result.deleted.map(name => `deleted ${name}`).join('\n'),
     )

@@ -3,6 +3,9 @@ import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { abbreviate, formatTime } from '../../cli/format/snapshots.ts'
 import { ShoalError } from '../../common/errors.ts'
 
+/** The limit of the route. */
+const volumesPerRequestMax = 1_000
+
 export default class ScheduleRelease extends ShoalCommand {
   static override summary = 'Accept that volumes have lost protection'
   static override description =
@@ -33,14 +36,18 @@ export default class ScheduleRelease extends ShoalCommand {
       throw new ShoalError('usage', 'name either volumes or --all', {
         next: 'shoal schedule list --problems',
       })
-    const send = (dry_run: boolean) =>
+    const send = (volumes: string[], dry_run: boolean) =>
       api.call('named_schedule.release', { body: { volumes, dry_run } })
-    let { released } = await send(true)
+    let { released } = await send(volumes, true)
     if (released.length > 0 && !flags['dry-run']) {
       const what = abbreviate(released.map(one => `the ${one.copies} of ${one.volume}`))
       const name = volumes.length === 1 ? volumes[0]! : (await api.call('cluster.show')).name
-      await this.confirmDestructive(`give up ${what}`, name, flags)
-      released = (await send(false)).released
+      // A volume that loses its protection while the prompt is open must keep its warning.
+      const shown = flags.all ? [...new Set(released.map(one => one.volume))] : volumes
+      await this.confirmDestructive(`give up ${what}`, name, flags, shown)
+      released = []
+      for (let at = 0; at < shown.length; at += volumesPerRequestMax)
+        released.push(...(await send(shown.slice(at, at + volumesPerRequestMax), false)).released)
     }
     const lines = released.map(
       ({ volume, copies, until }) =>

@@ -48,7 +48,8 @@ test('a request whose object is deleted or renamed before its commit does what i
   assert.equal(faults.filter(Boolean), [])
 })
 
-test('a request changes nothing if its volume is replaced by another of the same name', async () => {
+/** Returns the requests that do not fail when their volume is replaced just before their commit. */
+async function requestsOnSuccessor(): Promise<string[]> {
   let { state } = await races.run(titled('volume.rename'))
   const body = { name: 'db', size: 2 ** 30 }
   ;({ state } = await races.run({ operation: 'volume.create', title: '', input: { body } }, state))
@@ -57,7 +58,13 @@ test('a request changes nothing if its volume is replaced by another of the same
     const { outcome, hasProposed } = await races.run(held, undefined, state)
     if (hasProposed && outcome !== 'not_found') changed.push(`${held.title}: ${outcome}`)
   }
-  assert.equal(changed, [])
+  return changed
+}
+
+test('a request changes nothing if its volume is replaced by another of the same name', async () => {
+  assert.equal(await requestsOnSuccessor(), [])
+  activateMutant('ReadsForgotten')
+  assert.not.equal(await requestsOnSuccessor(), [])
 })
 
 const mutated: [Mutant, string, string][] = [

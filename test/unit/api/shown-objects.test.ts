@@ -1,17 +1,16 @@
 // Replaces an object by another of its name while a prompt is open. The console's dialog uses the same
 // class, and test/e2e/console/console.test.ts covers it.
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { ApiClient } from '../../../src/api/client.ts'
 import { ShownObjects } from '../../../src/api/shown-objects.ts'
+import { activateMutant } from '../../../src/common/mutants.ts'
 import { packageRoot } from '../../../src/common/version.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
-import { shoalPath } from '../../helpers/run-shoal.ts'
-import { until } from '../../helpers/until.ts'
+import { confirmAfter } from '../../helpers/prompt.ts'
 
 const test = suite('the objects that a prompt has shown')
 let fixture: ApiFixture
@@ -42,27 +41,14 @@ async function show(text: string) {
   return shown
 }
 
-/** Runs a command on a terminal, and answers its prompt after `meanwhile`. */
-async function answerAfter(line: string, answer: string, meanwhile: () => Promise<unknown>) {
-  const env = { ...process.env, SHOAL_SERVER: fixture.api.socketPath }
-  const child = spawn('script', ['-qec', `${shoalPath} ${line}`, '/dev/null'], { env })
-  const closed = once(child, 'close')
-  let output = ''
-  child.stdout.on('data', chunk => (output += chunk))
-  await until('the prompt', () => output.includes('to continue') || child.exitCode !== null)
-  await meanwhile()
-  child.stdin.write(`${answer}\r`)
-  return { code: (await closed)[0], output }
-}
-
 test('a prompt deletes the volume that it has shown, and no successor', async () => {
   await create()
-  const refused = await answerAfter('volume delete db', 'db', replaceVolume)
+  const refused = await confirmAfter(fixture.api.socketPath, 'volume delete db', replaceVolume)
   assert.match(refused.output, 'volume db is not the one that you were shown')
   assert.is.not(refused.code, 0)
   assert.equal(await volumes(), ['db', 'old'])
 
-  const done = await answerAfter('volume delete db', 'db', () => create('other'))
+  const done = await confirmAfter(fixture.api.socketPath, 'volume delete db', () => create('other'))
   assert.is(done.code, 0, done.output)
   assert.equal(await volumes(), ['old', 'other'])
 })
@@ -81,7 +67,23 @@ test('a replacement after the check is refused by the daemon', async () => {
   await shown.verify()
   await replaceVolume()
   const api = fixture.api.boundTo(shown)
-  await failure(api.call('volume.label', { params, body: { labels: { a: 'b' } } }), 'not_found')
+  await failure(api.call('volume.label', { params, body: { labels: { a: 'b' } } }), 'conflict')
+})
+
+test('the daemon checks every kind of object, wherever the request names it', async () => {
+  const { api } = fixture
+  const createProject = () => api.call('project.create', { body: { name: 'shop', prefix: null } })
+  const createTokenAfterSwap = async (name: string) => {
+    const shown = await show('a token for shop').finally(() => activateMutant(null))
+    await api.call('project.delete', { params: { name: 'shop' } })
+    await createProject()
+    const body = { name, role: 'operator', project: 'shop', ttl_ms: 60_000 } as const
+    return new ApiClient(api.socketPath).boundTo(shown).call('token.create', { body })
+  }
+  await createProject()
+  await failure(createTokenAfterSwap('refused'), 'conflict')
+  activateMutant('ShownForgotten')
+  await createTokenAfterSwap('granted')
 })
 
 test('a project that was changed is the same one, and one that was created again is not', async () => {

@@ -295,7 +295,8 @@ export function restoreBackup(backup: Backup, status: Reply<'status.show'>): Act
 
 /** Returns the console's action for `shoal backup delete`. */
 export function deleteBackup({ name, target, volume, snapshot }: Backup): Action {
-  const request = (dry_run: boolean) => ({ body: { target, volume, snapshot, dry_run } })
+  const selector = { target, volume, snapshot }
+  let shownPlan: string | undefined
   return {
     label: 'Delete',
     title: `Delete ${name}`,
@@ -304,7 +305,9 @@ export function deleteBackup({ name, target, volume, snapshot }: Backup): Action
     isDestructive: true,
     description: 'The later backups of its chain build on it, and are deleted too.',
     preview: async client => {
-      const { deleted, owners } = await client.call('backup.delete', request(true))
+      const body = { ...selector, dry_run: true }
+      const { deleted, owners, plan } = await client.call('backup.delete', { body })
+      shownPlan = plan
       const whose = owners.some(one => one !== volume)
         ? ` of the volume that is now ${someOf(owners)}`
         : ''
@@ -318,7 +321,8 @@ export function deleteBackup({ name, target, volume, snapshot }: Backup): Action
     confirm: () => volume,
     command: () => `shoal backup delete ${name}`,
     run: async client => {
-      const { deleted } = await client.call('backup.delete', request(false))
+      const body = { ...selector, dry_run: false, accept: shownPlan }
+      const { deleted } = await client.call('backup.delete', { body })
       return `Deleted ${counted(deleted.length, 'backup')}`
     },
   }

@@ -40,7 +40,7 @@ export class ConsoleClient {
     this.#onRejected = onRejected
   }
 
-  /** Returns a client whose changes of a volume or a snapshot fail, unless that is the one `shown`. */
+  /** Returns a client whose changes fail if they name another object than the one that was `shown`. */
   boundTo(shown: ShownObjects): ConsoleClient {
     const client = new ConsoleClient(null, this.#onRejected)
     client.#headers = this.#headers
@@ -55,14 +55,14 @@ export class ConsoleClient {
   async call<K extends EndpointName>(name: K, input: Request<K> = {}): Promise<Reply<K>> {
     const { method, path } = endpoint(name)
     const isRead = method === 'GET'
-    const ifId = input.ifId ?? this.#shown?.ifIdOf(name, input)
     try {
-      const response = await this.#fetch(fillPath(path, { ...input, ifId }), {
+      const response = await this.#fetch(fillPath(path, input), {
         method,
         headers: {
           ...(input.body && { 'content-type': 'application/json' }),
           // Only a dialog has a bound client, and its preview has shown the risks.
           ...(this.#shown && { [risksHeader]: 'yes' }),
+          ...(!isRead && this.#shown?.headersOf(input)),
           ...(input.peer && { [peerHeader]: input.peer }),
         },
         body: input.body ? JSON.stringify(input.body) : null,

@@ -43,7 +43,7 @@ export default class ReservedRelease extends ShoalCommand {
     if (released.length > 0) {
       const which = args.name ?? `${released.length} names`
       const action = `release ${which}, so that old clients which still reconnect can write into other volumes`
-      await this.confirmDestructive(action, args.name ?? age!, flags)
+      await this.confirmDestructive(action, args.name ?? age!, flags, released)
     }
     for (const name of released) await api.call('reserved_name.release', { body: { name } })
     this.print(flags.json, { released }, () => `released ${released.join(', ') || 'no name'}`)

@@ -21,7 +21,7 @@ import {
   writerOf,
 } from './format/layout.ts'
 import { DamageLog } from './history/damage.ts'
-import { refuseExported, refuseInUse, refuseKept } from './history/deletion-guards.ts'
+import { deletionPlan, refuseExported, refuseInUse, refuseKept } from './history/deletion-guards.ts'
 import { schedulesIn } from './history/expiry.ts'
 import { FindingLog } from './history/findings.ts'
 import { withGroupStates } from './history/groups.ts'
@@ -256,15 +256,16 @@ export class StoredBackups {
 
   /**
    * Deletes a backup with those that build on it, or all of a volume under any of its names. Returns
-   * their names, and those of the volumes that they belong to.
+   * their names, those of the volumes that they belong to, and a digest for `accept`.
    * @throws ShoalError `busy` while one of the volume's backups is being written or restored;
-   *   `conflict` for all backups of a name that several clusters have used; `refused` if one is pinned
-   *   or locked, or the backups of a clone build on it.
+   *   `conflict` for all backups of a name that several clusters have used, or if the backups
+   *   differ from those of `accept`; `refused` if one is pinned or locked, or the backups of a clone
+   *   build on it.
    */
   async delete(
-    selector: BackupSelector,
+    selector: BackupSelector & { accept?: string | undefined },
     isDryRun: boolean,
-  ): Promise<{ deleted: string[]; owners: string[] }> {
+  ): Promise<{ deleted: string[]; owners: string[]; plan: string }> {
     const { target, volume, snapshot } = selector
     const archive = await this.#targets.open(target)
     const { cluster } = this.#context
@@ -281,7 +282,7 @@ export class StoredBackups {
     await log.forgetDeleted()
     const isPresent = all.some(one => one.snapshot === snapshot)
     const lost = isPresent ? [] : await findings.acceptLosses(archive, selector, isDryRun)
-    if (lost.length > 0) return { deleted: lost, owners: [] }
+    if (lost.length > 0) return { deleted: lost, owners: [], plan: deletionPlan([]) }
     const former =
       snapshot === null
         ? await backupsBeforeRenames(await cluster.state(), archive, volume, all)
@@ -305,6 +306,7 @@ export class StoredBackups {
       if (all.some(one => isFrom(one, start) && one.equals?.length))
         await new ImageClaims(cluster, archive).refuseIfNeeded(start)
     const deleted = all.filter(id => starts.some(one => isFrom(id, one)))
+    const plan = deletionPlan(deleted, selector.accept)
     if (!isDryRun) {
       await this.#replaceNewest(target, deleted)
       for (const start of starts) {
@@ -320,6 +322,7 @@ export class StoredBackups {
     return {
       deleted: deleted.map(id => fullName(target, id)),
       owners: [...new Set(deleted.flatMap(one => owners.volumeOf(one)?.name ?? []))],
+      plan,
     }
   }
 

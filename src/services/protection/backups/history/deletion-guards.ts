@@ -1,4 +1,5 @@
 // The reasons for which the operator cannot delete a backup: a lock, a pin, an export, or a job that uses it.
+import { hash } from 'node:crypto'
 import { ShoalError } from '../../../../common/errors.ts'
 import type { ClusterState } from '../../../../data/state.ts'
 import { exportsFrom } from '../../../../state/documents/backup-exports.ts'
@@ -74,4 +75,18 @@ export function refuseInUse(state: ClusterState, { target, volume }: BackupSelec
       next: `wait for it, or abandon it: shoal backup cancel ${volumeById(state, user.volume).name}`,
     },
   )
+}
+
+/**
+ * Returns a digest of the backups that a deletion destroys. `accepted` is that of an earlier dry run.
+ * @throws ShoalError `conflict` if it differs, as when a backup has been added to the chain since.
+ */
+export function deletionPlan(backups: readonly Position[], accepted?: string): string {
+  const ids = backups.map(({ volume, chain, sequence }) => `${volume}/${chain}/${sequence}`)
+  const plan = hash('sha256', ids.sort().join('\n')).slice(0, 16)
+  if (accepted === undefined || accepted === plan) return plan
+  throw new ShoalError('conflict', 'the list of backups is not the one that you were shown', {
+    why: 'a backup was added or deleted while you were asked; nothing was changed',
+    next: 'start over, to see the present list',
+  })
 }
