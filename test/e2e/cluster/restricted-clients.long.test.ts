@@ -78,7 +78,7 @@ test('the token makes a peer a restricted client, which sees only its volumes', 
   assert.match((await onClient(['export', 'create', 'image'])).stderr, 'image does not exist')
   const creation = await onClient(['volume', 'create', 'web-new', '--size', '16MiB'])
   assert.match(creation.stderr, 'not possible on a restricted client')
-  assert.match((await demo.shoal('p1', 'project', 'delete', 'web')).stderr, 'is granted to c1')
+  assert.match((await demo.shoal('p1', 'project', 'delete', 'web')).stderr, 'a grant to c1')
 })
 
 test('it shows a change of its grants at once, also for a project without volumes', async () => {
