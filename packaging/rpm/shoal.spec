@@ -15,7 +15,7 @@ Summary: Replicated block storage from the disks of ordinary Linux servers
 # THIRD-PARTY-NOTICES has the licences of the bundled components.
 License: Apache-2.0
 AutoProv: no
-Requires: gzip, kmod, tar
+Requires: gawk, gzip, kmod, tar
 Requires(pre): /usr/sbin/groupadd, grep, sed
 Recommends: age, device-mapper, e2fsprogs, smartmontools, xfsprogs
 
