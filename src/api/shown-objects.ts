@@ -32,9 +32,9 @@ export class ShownObjects {
    * object that it had.
    */
   async note(text: string, others: readonly string[] = []): Promise<void> {
+    const found = await this.#identify([...namesIn(text), ...others])
     if (mutant('ShownForgotten')) return
-    for (const one of await this.#identify([...namesIn(text), ...others]))
-      if (!this.#shown.has(keyOf(one))) this.#shown.set(keyOf(one), one)
+    for (const one of found) if (!this.#shown.has(keyOf(one))) this.#shown.set(keyOf(one), one)
   }
 
   /**

@@ -35,6 +35,19 @@ const kinds: Record<string, { create: () => Promise<unknown>; remove: () => Prom
     },
     remove: () => call('volume.rename', { params, body: { name: `former-${successors}` } }),
   },
+  backups: {
+    create: () => {
+      const dir = join(site.dir, `target-${successors}`)
+      mkdirSync(dir)
+      return site.run(`backup target add ${name} file://${dir} --no-encrypt`)
+    },
+    remove: () => call('backup_target.remove', { params }),
+  },
+  exports: {
+    create: () =>
+      call('host.create', { body: { name, initiators: [`iqn.2020-01.test:${successors}`] } }),
+    remove: () => call('host.delete', { params }),
+  },
   policies: {
     create: () => createPolicy(site.api, name, { copies: 1, pg_count: 1 }),
     remove: () => call('policy.delete', { params }),
@@ -138,7 +151,7 @@ for (const [page, { create, remove }] of Object.entries(kinds)) {
       assert.equal(changes, [], label)
       await tab.page.reload()
     }
-    assert.ok(labels.length > 1)
+    assert.ok(labels.length > (['backups', 'exports'].includes(page) ? 0 : 1))
     await remove()
   })
 }
