@@ -43,13 +43,12 @@ export const scratchLabel = 'shoal.qualify'
 /** The prefix of the names of the scratch volumes of `shoal qualify`. */
 export const scratchPrefix = 'shoal-qualify-'
 
-/** The labels by which a snapshot queues its own backup (src/state/backup-queue.ts). */
+/** The labels by which a snapshot has queued its own backup, up to cluster level 4. */
 export const backupLabels = {
   target: 'shoal.backup-target',
   groupSize: 'shoal.backup-group-size',
   full: 'shoal.backup-full',
   limit: 'shoal.backup-limit',
-  manual: 'shoal.backup-manual',
 } as const
 
 /** The label with which the libvirt hook records the UUID of the domain that uses a volume. */

@@ -10,6 +10,7 @@ import { hasOldRecords, unfinishedUpgrade, upgrades } from '../data/level.ts'
 import type { ClusterState } from '../data/state.ts'
 import { turns } from '../data/transaction.ts'
 import { settleRecoveries } from '../services/failover/recovery.ts'
+import { convertBackupQueue } from '../services/protection/backups/writing/old-queue.ts'
 import { keepActivations } from '../state/documents/activations.ts'
 import { keepsDeleted, projects } from '../state/documents/projects.ts'
 import { wipeEarlierBlocks } from '../state/documents/wipes.ts'
@@ -31,6 +32,7 @@ type UpgradeStep = (state: ClusterState) => Command[]
 const upgradeSteps: readonly UpgradeStep[] = [
   completeProjects,
   convertSchedules,
+  convertBackupQueue,
   convertShares,
   renewHolds,
   keepActivations,

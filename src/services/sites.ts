@@ -27,6 +27,7 @@ import { Targets } from './protection/backups/targets/targets.ts'
 import { TargetUpkeep } from './protection/backups/targets/upkeep.ts'
 import { Verifier } from './protection/backups/verifier.ts'
 import { BackupWriter } from './protection/backups/writing/backup-writer.ts'
+import { LeftoverRemover } from './protection/backups/writing/leftovers.ts'
 import { Channels } from './protection/jobs/channels.ts'
 import { type SiteContext, whileOpen } from './protection/jobs/job.ts'
 import { JobRunner } from './protection/jobs/job-runner.ts'
@@ -105,6 +106,7 @@ export class SiteServices {
     const planners = [
       new Sender(context, this.remotes),
       new BackupWriter(context, this.targets),
+      new LeftoverRemover(context, this.targets),
       new Restorer(context, this.targets),
       this.verifier,
       this.upkeep,

@@ -1,70 +1,102 @@
-// A snapshot can carry the request for its own backup in its labels (docs/internals/backups.md). The commit
-// that seals a group snapshot thereby queues the backups of all of its volumes, or of none.
+// Reads the queue of backups, which consists of the records of their tasks (docs/internals/backups.md). The
+// commit that begins the snapshots of a request or a schedule also writes their task.
 
-import { backupLabels, type Labels } from '../common/labels.ts'
+import type { Command } from '../data/command.ts'
 import type { BackupJobRecord, ClusterState, SnapshotRecord } from '../data/state.ts'
+import { type TaskRecord, taskRecords, tasksOfKind } from './documents/tasks.ts'
 import { volumeWithId } from './lookups.ts'
-import { snapshotWith, volumeById } from './sites.ts'
-import { snapshottedVolumes } from './volume-subsets.ts'
+import { backupJobId } from './sites.ts'
 
-/** A backup that is waiting to be made, as the labels of its snapshot describe it. */
-export interface QueuedBackup {
+/** The backups of one instant to one target: the data of a task of the kind `backup`. */
+export interface BackupTaskData {
   target: string
-  /** The number of volumes whose snapshots were taken together with this one, including its own. */
-  groupSize: number
+  /** The name of the snapshots. A member that starts over gets another, and so leaves its group. */
+  snapshot: string
+  /** The number of volumes whose snapshots were taken together. */
+  group_size: number
   is_full: boolean
-  /** The highest rate of the backup, in bytes per second. */
+  /** The highest rate of all members together, in bytes per second. */
   limit: number | null
-  /** Whether the operator has asked for the backup, so that it never expires. */
-  isManual?: boolean
+  /** The members that are neither complete nor cancelled. */
+  pending: BackupMember[]
+  /** Set once a member has been cancelled. */
+  is_partial?: true
 }
 
-/** Returns the labels that queue a backup. */
-export function queueLabels({ target, groupSize, is_full, limit, isManual }: QueuedBackup): Labels {
-  return {
-    [backupLabels.target]: target,
-    ...(groupSize > 1 && { [backupLabels.groupSize]: String(groupSize) }),
-    ...(is_full && { [backupLabels.full]: 'true' }),
-    ...(limit !== null && { [backupLabels.limit]: String(limit) }),
-    ...(isManual && { [backupLabels.manual]: 'true' }),
+/** The backup of one volume within a task. */
+export interface BackupMember {
+  volume: number
+  /** The identity of its snapshot. */
+  identity: string
+  /**
+   * Absent while it waits in the queue. Once `started`, it gets a new snapshot if it loses its own. Once
+   * `uploaded`, its manifest may be written at any time, so a cancellation must leave its data alone.
+   */
+  phase?: 'started' | 'uploaded' | undefined
+  /** The name of the volume at the start, under which the target has its parts. */
+  name?: string
+}
+
+/** A backup that has not ended. Only one that has started can lack its snapshot. */
+export interface QueuedBackup {
+  task: TaskRecord<BackupTaskData>
+  member: BackupMember
+  snapshot: SnapshotRecord | undefined
+}
+
+type JobKey = Pick<BackupJobRecord, 'volume' | 'target'>
+type Membership = Omit<QueuedBackup, 'snapshot'>
+
+/** A cache of the members of all tasks by the ID of their job, for each list of documents. */
+const indexes = new WeakMap<object, Map<string, Membership[]>>()
+
+function membersByJob(state: ClusterState): Map<string, Membership[]> {
+  const source = taskRecords.source(state)
+  if (!indexes.has(source)) {
+    const all = tasksOfKind<BackupTaskData>(state, 'backup').flatMap(task =>
+      task.data.pending.map(member => ({ task, member })),
+    )
+    const jobOf = ({ task, member }: Membership) =>
+      backupJobId({ volume: member.volume, target: task.data.target })
+    indexes.set(source, Map.groupBy(all, jobOf))
   }
+  return indexes.get(source)!
 }
 
-/** Reverses `queueLabels`. Returns null for a snapshot without them. */
-export function queuedBackupOf({ labels }: SnapshotRecord): QueuedBackup | null {
-  const target = labels[backupLabels.target]
-  if (target === undefined) return null
-  return {
-    target,
-    groupSize: Number(labels[backupLabels.groupSize]) || 1,
-    is_full: backupLabels.full in labels,
-    limit: Number(labels[backupLabels.limit]) || null,
-    isManual: backupLabels.manual in labels,
-  }
-}
-
-/**
- * Returns the snapshots that wait for a job, oldest first. The last may still be pending. One that the job
- * has finished with or cancelled has an expiry, so no label needs to be removed.
- */
-export function queuedSnapshots(state: ClusterState, job: BackupJobRecord): SnapshotRecord[] {
-  const started = [job.base?.identity, job.current?.identity]
-  const volume = volumeWithId(state, job.volume)
-  // The volume may have been purged since the caller has read the job.
-  if (!volume) return []
-  return volume.tree.snapshots.filter(
-    one =>
-      one.labels[backupLabels.target] === job.target &&
-      one.state !== 'deleted' &&
-      one.expires_ms === null &&
-      !started.includes(one.identity),
+/** A member ends with its snapshot, unless it has started and its job still wants a backup. */
+function unlessEnded(state: ClusterState, { task, member }: Membership): QueuedBackup[] {
+  const volume = volumeWithId(state, member.volume)
+  const found = volume?.tree.snapshots.find(
+    one => one.identity === member.identity && one.state !== 'deleted',
   )
+  // A snapshot that its job has released has an expiry.
+  const snapshot = found?.expires_ms === null ? found : undefined
+  if (snapshot) return [{ task, member, snapshot }]
+  const job = member.phase && jobRecord(state, { volume: member.volume, target: task.data.target })
+  return job?.request || job?.current ? [{ task, member, snapshot }] : []
 }
 
-/** Returns the snapshot that a job is uploading, and then those that wait for it. */
-export function unfinishedSnapshots(state: ClusterState, job: BackupJobRecord): SnapshotRecord[] {
-  const current = snapshotWith(volumeById(state, job.volume), job.current?.identity)
-  return [...(current ? [current] : []), ...queuedSnapshots(state, job)]
+/** Returns the backups of the task with this ID that have not ended. It reads no other task. */
+export function backupsOfTask(state: ClusterState, id: string): QueuedBackup[] {
+  const task = taskRecords.get(state, id) as TaskRecord<BackupTaskData> | undefined
+  return task?.data.pending.flatMap(member => unlessEnded(state, { task, member })) ?? []
+}
+
+/** Returns the backups that a job has yet to finish, in the order of their snapshots. */
+export function queueOfJob(state: ClusterState, job: JobKey): QueuedBackup[] {
+  return (membersByJob(state).get(backupJobId(job)) ?? [])
+    .flatMap(one => unlessEnded(state, one))
+    .sort((one, other) => (one.snapshot?.id ?? 0) - (other.snapshot?.id ?? 0))
+}
+
+/** Returns the snapshot that a job is uploading, and then those that wait. The last may still be pending. */
+export function unfinishedSnapshots(state: ClusterState, job: JobKey): SnapshotRecord[] {
+  return queueOfJob(state, job).flatMap(one => one.snapshot ?? [])
+}
+
+/** Returns the backups of a volume to all targets that have not ended. */
+export function backupsOfVolume(state: ClusterState, volume: number): QueuedBackup[] {
+  return state.sites.targets.flatMap(({ name }) => queueOfJob(state, { volume, target: name }))
 }
 
 /** Returns the record that a job would have before its first backup. */
@@ -73,22 +105,32 @@ export function idleJob(volume: number, target: string): BackupJobRecord {
   return { volume, target, schedule: null, request: null, base: null, current: null, status }
 }
 
-/** Returns whether a job has a backup to upload or to take. */
+/** Returns the record of a job, or else an idle one. */
+export function jobRecord({ sites }: ClusterState, { volume, target }: JobKey): BackupJobRecord {
+  const job = sites.backups.find(one => one.volume === volume && one.target === target)
+  return job ?? idleJob(volume, target)
+}
+
+/** Returns whether a job has a backup to upload. One that the previous release runs has no task. */
 export function hasWork(state: ClusterState, job: BackupJobRecord): boolean {
-  return Boolean(job.current ?? job.request) || queuedSnapshots(state, job).length > 0
+  return job.current !== null || queueOfJob(state, job).length > 0
 }
 
 /** Returns the records of all backup jobs, and an idle one for each job that only has a queue so far. */
 export function backupJobs(state: ClusterState): BackupJobRecord[] {
-  const jobs = new Map(state.sites.backups.map(job => [`${job.volume}/${job.target}`, job]))
+  const jobs = new Map(state.sites.backups.map(job => [backupJobId(job), job]))
   const targets = new Set(state.sites.targets.map(one => one.name))
-  for (const { id: volume, tree } of snapshottedVolumes(state)) {
-    for (const snapshot of tree.snapshots) {
-      const target = snapshot.labels[backupLabels.target]
-      if (target === undefined || !targets.has(target) || jobs.has(`${volume}/${target}`)) continue
-      const job = idleJob(volume, target)
-      if (queuedSnapshots(state, job).length > 0) jobs.set(`${volume}/${target}`, job)
-    }
+  for (const [id, [first]] of membersByJob(state)) {
+    const job = idleJob(first!.member.volume, first!.task.data.target)
+    if (!jobs.has(id) && targets.has(job.target) && hasWork(state, job)) jobs.set(id, job)
   }
   return [...jobs.values()]
+}
+
+/** Returns whether a command writes the task of a backup. */
+export function writesBackupTask(command: Command): boolean {
+  if (command.type !== 'write_documents') return false
+  return command.writes.some(
+    ({ key, body }) => body && taskRecords.nameIn(key) && JSON.parse(body).kind === 'backup',
+  )
 }

@@ -7,7 +7,7 @@ import type { Command, DocumentWrite } from '../data/command.ts'
 import { documentReferences, referencesOf, withDocument } from '../data/documents.ts'
 import type { Reference, Referent } from '../data/references.ts'
 import { type ClusterState, type PeerRecord, policyName } from '../data/state.ts'
-import { backupJobs, queuedSnapshots } from './backup-queue.ts'
+import { backupJobs, queueOfJob } from './backup-queue.ts'
 import { projectLookup, projects } from './documents/projects.ts'
 import { volumeWithId } from './lookups.ts'
 import { volumeById } from './sites.ts'
@@ -110,7 +110,7 @@ const recordReferences: Partial<Record<Referent['kind'], (state: ClusterState) =
   project: state => [...tokenReferences(state), ...grantReferences(state)],
   'backup target': state =>
     backupJobs(state)
-      .filter(job => queuedSnapshots(state, job).length > 0)
+      .filter(job => !job.current && queueOfJob(state, job).length > 0)
       .map(job => {
         const volume = volumeById(state, job.volume).name
         const next = `wait for it, or abandon it: shoal backup cancel ${volume}`

@@ -4,7 +4,7 @@ import type { Options } from './plan.ts'
 import { runSeed } from './run.ts'
 
 /**
- * The mutants that the simulator detects. task-runner.test.ts and shown-objects.test.ts detect the
+ * The mutants that the simulator detects. The tests of tasks and shown-objects.test.ts detect the
  * others.
  */
 export type Mutant = Exclude<AnyMutant, `Task${string}` | 'ShownForgotten'>

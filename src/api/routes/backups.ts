@@ -199,7 +199,7 @@ const JobSchema = Model('BackupJob', {
 
 const startedFields = {
   snapshot: Type.String({ description: 'the name of each backup that was started' }),
-  task: Type.Optional(TaskId),
+  task: TaskId,
 }
 
 const RestoreSchema = Model('RestoreJob', {

@@ -130,7 +130,7 @@ export class TaskRunner {
       else await cluster.change(state => rewrite(state, found, { peer: self }))
       this.#failures.delete(id)
     } catch (thrown) {
-      failure = await this.#recordFailure(found, thrown, stop.signal)
+      failure = await this.#recordFailure({ record: found, kind }, thrown, stop.signal)
     }
     if (failure) {
       const count = (this.#failures.get(id)?.count ?? 0) + 1
@@ -174,19 +174,25 @@ export class TaskRunner {
   }
 
   /** Begins to undo a task, or notes an error after which its step is repeated. Returns such an error. */
-  async #recordFailure(record: TaskRecord, thrown: unknown, signal: AbortSignal): Promise<unknown> {
+  async #recordFailure(task: Task, thrown: unknown, signal: AbortSignal): Promise<unknown> {
     const { cluster } = this.#init
+    const { record, kind } = task
     if (signal.aborted || thrown instanceof ObsoleteAttempt) return undefined
     const converted = toShoalError(thrown)
     const { code, message, data } = converted
-    this.#log?.warn({ task: record.id, ...(code === 'internal' && { err: thrown }) }, message)
+    const isAbandoned = thrown instanceof CancelledElsewhere
+    if (!isAbandoned)
+      this.#log?.warn({ task: record.id, ...(code === 'internal' && { err: thrown }) }, message)
     const error = toTaskError(converted)
     const isRepeated = record.ending || isOutage(converted) || data?.repeat_advised
-    const ending: Ending =
-      thrown instanceof CancelledElsewhere ? { state: 'cancelled' } : { state: 'failed', error }
+    const ending: Ending = isAbandoned ? { state: 'cancelled' } : { state: 'failed', error }
     const changes = isRepeated ? { error } : { ending }
     try {
-      await cluster.change(state => rewrite(state, record, changes))
+      await cluster.change(state => {
+        // The work may have been begun again since the step has missed it.
+        const isBack = isAbandoned && waitOf(state, { record: currentOf(state, record), kind })
+        return isBack ? [] : rewrite(state, record, changes)
+      })
       return isRepeated ? converted : undefined
     } catch (second) {
       return second instanceof ObsoleteAttempt ? undefined : converted

@@ -43,6 +43,16 @@ export const formerChains = new Collection<
   { volume: string; chain: string; sequence: number; snapshot: string }[]
 >('backup-former-chains')
 
+/** The objects that a cancelled backup may have left under these `names` of its volume. Times are cluster times. */
+export interface Leftovers {
+  names: string[]
+  /** When a job first saw this record, and when it next tries the deletion. */
+  times?: { since_ms: number; due_ms: number }
+}
+
+/** The leftovers that are to be deleted, by `TARGET/IDENTITY` of their snapshot. */
+export const backupLeftovers = new Collection<Leftovers>('backup-leftovers')
+
 /** What the upkeep of a target has done (src/services/protection/backups/targets/upkeep.ts). */
 export interface Upkeep {
   /** Every backup that is kept is locked until this wall-clock time, for a lock of `lock_ms`. */

@@ -3,14 +3,8 @@
 // does the work on the leader.
 
 import { Collection } from '../../data/documents.ts'
-import {
-  type ClusterState,
-  expiryTimeMs,
-  isActive,
-  type SnapshotRecord,
-  type VolumeRecord,
-} from '../../data/state.ts'
-import { queuedBackupOf } from '../backup-queue.ts'
+import { type ClusterState, expiryTimeMs, isActive, type VolumeRecord } from '../../data/state.ts'
+import { backupsOfVolume } from '../backup-queue.ts'
 import { readersOf } from '../exports/readers.ts'
 import { isTransferExport } from '../exports/transfer-exports.ts'
 import { isLocked } from '../locks.ts'
@@ -73,17 +67,15 @@ export function snapshotObstacle(
       why: 'it has lost blocks, of which a snapshot may have the last good version',
       next: `repair them first: shoal volume show ${volume.name} --damage`,
     }
-  const bases = state.sites.backups.map(job => job.base?.identity)
-  // A backup that has been completed or cancelled has left a base, or a snapshot with an expiry.
-  const isAwaited = (one: SnapshotRecord) =>
-    one.state !== 'deleted' &&
-    one.expires_ms === null &&
-    !bases.includes(one.identity) &&
-    (queuedBackupOf(one)?.groupSize ?? 1) > 1
+  const awaited = backupsOfVolume(state, volume.id)
+    .filter(
+      ({ task, snapshot }) => task.data.group_size > 1 && snapshot?.name === task.data.snapshot,
+    )
+    .map(one => one.member.identity)
   const isRead = (id: number) => exportsOfVolume(state, id).some(isTransferExport)
   for (const snapshot of volume.tree.snapshots) {
     const name = fullName({ volume, snapshot })
-    if (isAwaited(snapshot))
+    if (awaited.includes(snapshot.identity))
       return {
         why: `${name} is being backed up, and the backups of its group need it`,
         next: `wait for that, or abandon it: shoal backup cancel ${volume.name}`,

@@ -38,6 +38,8 @@ export interface TaskRecord<Data = unknown> extends TaskHeader {
   step: number
   /** The ID of the peer that runs it. */
   peer: number
+  /** Set if a schedule has started it. No request waits for it, so it leaves no outcome. */
+  is_automatic?: true
   /** Set once the task is being undone: how it will end. */
   ending?: Ending
   progress?: TaskProgress
@@ -75,7 +77,8 @@ export const taskRecords = new Collection<TaskRecord>('task')
 export const taskOutcomes = new Collection<TaskOutcome>('task-outcome')
 
 /** What a request states about the task that it starts. */
-export interface NewTask<Data> extends Pick<TaskRecord<Data>, 'kind' | 'title' | 'data' | 'peer'> {
+export interface NewTask<Data>
+  extends Pick<TaskRecord<Data>, 'kind' | 'title' | 'data' | 'peer' | 'is_automatic'> {
   /** The ID, from `newTaskId`. */
   id: string
   /** The position of its first step, if the request commits the work of the earlier ones. */
@@ -127,10 +130,9 @@ export function tasksOfKind<Data>(state: ClusterState, kind: string): TaskRecord
 export function endTask(state: ClusterState, task: TaskRecord, ending: Ending): Write[] {
   const { id, kind, title, owner, started_ms } = task
   const header = { id, kind, title, ...(owner && { owner }), started_ms }
-  const writes: Write[] = [
-    taskRecords.write(state, id, undefined),
-    taskOutcomes.write(state, id, { ...header, ...ending, ended_ms: state.time_ms }),
-  ]
+  const outcome = { ...header, ...ending, ended_ms: state.time_ms }
+  const writes: Write[] = [taskRecords.write(state, id, undefined)]
+  if (!task.is_automatic) writes.push(taskOutcomes.write(state, id, outcome))
   if (ending.state !== 'failed') return writes
   const message = shorten(`${title} has failed: ${ending.error?.message}`, eventLengthMax)
   const subject = `task ${id}`

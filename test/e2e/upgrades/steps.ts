@@ -10,6 +10,7 @@ import { joinClient, useLevel2 } from '../../golden/record-level-2.ts'
 import { createServices } from '../../golden/record-services.ts'
 import { IscsiLoad } from '../../helpers/clients/iscsi-load.ts'
 import { blockBytes } from '../../helpers/clients/nbd-socket.ts'
+import { apiOf } from '../../helpers/cluster/api.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { ModelledCluster } from '../../helpers/cluster/rescue.ts'
 import { noise } from '../../helpers/cluster/site.ts'
@@ -28,6 +29,12 @@ import { ExistingAccess } from '../../helpers/scenarios/existing-access.ts'
 import { until } from '../../helpers/until.ts'
 
 const initiator = 'iqn.2026-01.test:load'
+
+/** The volumes and their targets. */
+const backupJobs = [
+  ['lun', 'nas'],
+  ['secret', 'bucket'],
+] as const
 
 /** The commands that are refused until the level is raised. A feature of the newest level adds its own. */
 const newCommands: string[] = []
@@ -56,6 +63,8 @@ export class UpgradeSteps {
   readonly #s3 = new MinioServer()
   #access!: ExistingAccess
   #oldBackup = ''
+  /** The backups that the old release has queued. */
+  readonly #queued: { volume: string; target: string; snapshot: string }[] = []
   #changes = 0
 
   constructor(release: Release) {
@@ -127,7 +136,7 @@ export class UpgradeSteps {
     assert.is((await demo.api.call('cluster.show')).level, demo.release.level)
   }
 
-  /** Upgrades p1, and runs mirrors and backups. */
+  /** Upgrades p1, runs mirrors, and lets the old peer queue backups. */
   async upgradeSecondPeer(): Promise<void> {
     const { demo, far } = this
     await demo.restartWith('p1', packageRoot)
@@ -136,9 +145,26 @@ export class UpgradeSteps {
     await this.#transfer('sent', demo, far)
     await this.#transfer('received', far, demo)
     await this.#transfer('pair', demo, far)
-    await demo.backUp('lun', 'nas')
     await demo.put('secret', 70, noise(70, blockBytes))
-    await demo.backUp('secret', 'bucket')
+    assert.match(await demo.on('p2', 'backup create lun --to nas', 1), 'shoal cluster upgrade')
+    const old = apiOf(demo.peer('p3').server)
+    for (const [volume, target] of [...backupJobs, ...backupJobs]) {
+      const body = { volumes: [volume], target, full: false, limit: null, freeze: false }
+      const { snapshot } = await old.call('backup.create_group', { body })
+      this.#queued.push({ volume, target, snapshot })
+    }
+  }
+
+  /** Waits for the backups that the old release has queued, and takes the next ones. */
+  async finishBackups(): Promise<void> {
+    const { demo } = this
+    for (const [volume, target] of backupJobs)
+      this.#queued.push({ volume, target, snapshot: await demo.backUp(volume, target) })
+    for (const { volume, target, snapshot } of this.#queued) {
+      const all = await demo.api.call('backup.list', { params: { name: target } })
+      const found = all.find(one => one.volume === volume && one.snapshot === snapshot)
+      assert.ok(found && found.sequence > 0, `${volume}@${snapshot} is no incremental backup`)
+    }
   }
 
   /** Upgrades p3, returns p1 to the old release, and upgrades it again. */

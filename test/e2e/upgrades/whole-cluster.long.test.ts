@@ -16,7 +16,8 @@ test.after(() => steps.down())
 test('before the restart, the new program asks for it, unless a command is needed meanwhile', () =>
   steps.useOldDaemon())
 test('an upgraded peer works with old ones', () => steps.upgradeFirstPeer())
-test('mirrors and backups run while the peers differ', () => steps.upgradeSecondPeer())
+test('mirrors run while the peers differ, and the old peer queues backups', () =>
+  steps.upgradeSecondPeer())
 
 test('the settings are kept, and each version reads those that the other has changed', async () => {
   const settingsOf = async (name: string) =>
@@ -37,6 +38,8 @@ test('the settings are kept, and each version reads those that the other has cha
 
 test('a peer returns to release 2.0, and is upgraded again', () => steps.returnAndUpgrade())
 test('the level is raised', () => steps.raiseLevel())
+test('the backups of the old peer are completed, and their chains continue', () =>
+  steps.finishBackups())
 
 test('the cluster recovers from a crash of all peers', async () => {
   await demo.killAtOnce('p1', 'p2', 'p3')

@@ -6,15 +6,19 @@ import * as assert from 'uvu/assert'
 import type { ApiClient } from '../../../src/api/client.ts'
 import type { Reply } from '../../../src/api/contract.ts'
 import { systemRandom } from '../../../src/common/random.ts'
-import { backupSnapshot } from '../../../src/services/protection/backups/writing/queue.ts'
+import type { ClusterState } from '../../../src/data/state.ts'
+import {
+  type BackupRequest,
+  newBackupName,
+  newBackups,
+} from '../../../src/services/protection/backups/writing/queue.ts'
 import { newIdentity } from '../../../src/services/volume/snapshots/cut.ts'
-import type { QueuedBackup } from '../../../src/state/backup-queue.ts'
 import { qemuIo } from '../clients/qemu-io.ts'
 import { CuttingProxy } from '../faults/cutting-proxy.ts'
 import { hangGuardMs } from '../hang-guard.ts'
 import { until } from '../until.ts'
 import { apiOf, exportAt, retry } from './api.ts'
-import { propose } from './data-socket.ts'
+import { askData, propose } from './data-socket.ts'
 import { DemoCluster, tool } from './demo-cluster.ts'
 
 /** Returns bytes that depend only on `seed`, and cannot be compressed. */
@@ -141,16 +145,23 @@ export class Site extends DemoCluster {
   /** Starts such a backup, by queueing its snapshots as a schedule does. */
   async queueAsScheduled(
     volumes: string[],
-    request: Omit<QueuedBackup, 'groupSize'>,
+    request: Pick<BackupRequest, 'target' | 'is_full' | 'limit'>,
   ): Promise<string> {
-    const wanted = { ...request, groupSize: volumes.length }
-    const { name, labels } = backupSnapshot(wanted, Date.now())
-    const snapshots = (await this.api.call('volume.list'))
-      .filter(one => volumes.includes(one.name))
-      .map(({ id }) => ({ volume: id, name, labels, identity: newIdentity(systemRandom) }))
+    const name = newBackupName(Date.now())
+    const { dir } = this.peer(this.entry)
+    const found = (await this.api.call('volume.list')).filter(one => volumes.includes(one.name))
+    const snapshots = found.map(({ id }) => ({
+      volume: id,
+      name,
+      labels: {},
+      identity: newIdentity(systemRandom),
+    }))
     const times = { keep_ms: null, lock_ms: null, schedule_ms: null }
-    const command = { type: 'begin_snapshots', snapshots, ...times }
-    assert.is(await propose(this.peer(this.entry).dir, command), 'applied')
+    assert.is(await propose(dir, { type: 'begin_snapshots', snapshots, ...times }), 'applied')
+    const state = await askData<ClusterState>(dir, 'state.get')
+    const starter = { peer: state.voters[0]!, is_automatic: true } as const
+    const writes = newBackups(found, name, { ...request, ...starter }).writes(state, snapshots)
+    assert.is(await propose(dir, { type: 'write_documents', writes }), 'applied')
     for (const volume of volumes)
       await until('the snapshot', async () => (await this.snapshotsOf(volume)).includes(name))
     return name

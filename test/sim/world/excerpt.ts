@@ -85,10 +85,12 @@ function scopeOf(state: ClusterState, command: Command): Scope | undefined {
     case 'suspend_expiry':
       return {}
     case 'batch':
-      if (command.commands.length === 1) return scopeOf(state, command.commands[0]!)
-      return documentScope(command.commands)
+      return joined(command.commands.map(one => scopeOf(state, one)))
     case 'write_documents':
-      return documentScope([command])
+      return {
+        documents: command.writes.map(one => one.key),
+        volumes: command.writes.flatMap(one => one.volume ?? []),
+      }
     case 'mark_backup':
     case 'change_verification':
       return { sites: 'all' }
@@ -118,8 +120,16 @@ function scopeOf(state: ClusterState, command: Command): Scope | undefined {
   }
 }
 
-function documentScope(commands: Command[]): Scope | undefined {
-  if (!commands.every(one => one.type === 'write_documents')) return undefined
-  const writes = commands.flatMap(one => one.writes)
-  return { documents: writes.map(one => one.key), volumes: writes.flatMap(one => one.volume ?? []) }
+/** Returns the scope of a batch, given those of its commands. */
+function joined(all: (Scope | undefined)[]): Scope | undefined {
+  const scopes = all.filter(one => one !== undefined)
+  if (scopes.length < all.length) return undefined
+  const sites = (['all', 'jobs'] as const).find(kind => scopes.some(one => one.sites === kind))
+  const needsAllPeers = scopes.some(one => one.peers === 'all')
+  return {
+    volumes: scopes.flatMap(one => one.volumes ?? []),
+    documents: scopes.flatMap(one => one.documents ?? []),
+    peers: needsAllPeers ? 'all' : scopes.flatMap(one => (one.peers as number[] | undefined) ?? []),
+    ...(sites && { sites }),
+  }
 }

@@ -2,7 +2,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Reply } from '../../../src/api/contract.ts'
-import { idleJob, queuedSnapshots } from '../../../src/state/backup-queue.ts'
+import { idleJob, queueOfJob } from '../../../src/state/backup-queue.ts'
 import { type Site, simulate } from '../../sim/site.ts'
 
 const test = suite('backups that share a line')
@@ -108,10 +108,11 @@ test('a backup by hand gives its turn to the scheduled backup of its volume that
     const { backups } = await stage.require(cluster, 'backup.status', {})
     const { volume } = backups.findLast(one => one.state === 'waiting')!
     await stage.require(cluster, 'backup.create', { body: { volume, target: 'vault' } })
-    const finished = async () => (await site.list()).map(one => one.volume)
-    while ((await finished()).filter(name => name === volume).length < 2)
-      await world.outside.sleep(1_000)
-    const others = (await finished()).filter(name => name !== volume)
+    const finished = () =>
+      [...site.bucket.objects.keys()].flatMap(key => /^manifests\/(.+?)\//.exec(key)?.[1] ?? [])
+    while (finished().filter(name => name === volume).length < 2) await world.outside.sleep(1_000)
+    const earlier = finished().slice(0, finished().lastIndexOf(volume))
+    const others = earlier.filter(name => name !== volume)
     assert.ok(others.length < names.length / 3, `${others.length} others have finished first`)
   }))
 
@@ -171,7 +172,7 @@ test('a volume whose backup is running is not deleted, and the error says how to
 test('a job whose volume has been purged has no queue', () =>
   simulate(async site => {
     await site.setUp(null)
-    assert.equal(queuedSnapshots(site.cluster.state, idleJob(999, 'vault')), [])
+    assert.equal(queueOfJob(site.cluster.state, idleJob(999, 'vault')), [])
   }))
 
 test.run()

@@ -6,6 +6,7 @@ import { checkTiming, nextPeriodMs, periodAt, type Timing } from '../../../src/c
 import { scheduleLabel, scratchLabel } from '../../../src/common/labels.ts'
 import { parseRetention } from '../../../src/common/retention.ts'
 import type { BackupJobRecord, ScheduleRecord, VolumeRecord } from '../../../src/data/state.ts'
+import { newBackups } from '../../../src/services/protection/backups/writing/queue.ts'
 import { scheduleFindings } from '../../../src/services/protection/schedules/health.ts'
 import { shortenedVolumes } from '../../../src/services/protection/schedules/losses.ts'
 import { planSchedules } from '../../../src/services/protection/schedules/plan.ts'
@@ -13,7 +14,6 @@ import {
   refuseTooManySnapshots,
   snapshotBudgetFindings,
 } from '../../../src/services/protection/schedules/snapshot-budget.ts'
-import { queueLabels } from '../../../src/state/backup-queue.ts'
 import { snapshotObstacle } from '../../../src/state/documents/pending-conversions.ts'
 import { coverageOf } from '../../../src/state/schedules/coverage.ts'
 import { type NamedSchedule, namedSchedules } from '../../../src/state/schedules/records.ts'
@@ -59,8 +59,7 @@ function world(fields: Partial<NamedSchedule> = {}) {
     state.documents = [...others, { key, version: 1, volume: null, body: JSON.stringify(value) }]
   }
   store('schedule/s', schedule)
-  const request = schedule.target && { target: 't', groupSize: 1, is_full: false, limit: null }
-  const labels = { [scheduleLabel]: 's', ...(request ? queueLabels(request) : {}) }
+  const labels = { [scheduleLabel]: 's' }
   let id = 0
   /** Carries the plans out, and returns the volumes of each capture. */
   const settle = (hour: number): string[] => {
@@ -80,6 +79,13 @@ function world(fields: Partial<NamedSchedule> = {}) {
       }
       for (const { tree } of capture.volumes)
         tree.snapshots.push({ id: ++id, identity: `${id}`, state: 'sealed', ...record, ...times })
+      const members = capture.volumes.map(({ id, tree }) => ({
+        volume: id,
+        identity: tree.snapshots.at(-1)!.identity,
+      }))
+      const request = { target: 't', is_full: false, limit: null, peer: 1 }
+      const [task] = newBackups(capture.volumes, record.name, request).writes(state, members)
+      if (schedule.target) store(task!.key, JSON.parse(task!.body!))
       const group = { taken_ms: nowMs, volumes: capture.volumes.map(one => one.id) }
       store('schedule-progress/s', { group, failures: [] })
     }
@@ -290,12 +296,13 @@ test('late, stalled and failed snapshots are warnings', () => {
 })
 
 test('a new key deletes no snapshot that a group backup or a lost block needs', () => {
+  const alone = world({ target: 't' })
+  alone.settle(0)
+  assert.is(snapshotObstacle(alone.state, alone.a, startMs), null)
   const { state, a, settle } = world({ target: 't', group: true })
   settle(0)
   const why = () => snapshotObstacle(state, a, startMs)?.why ?? ''
-  assert.is(why(), '')
   const [snapshot] = a.tree.snapshots
-  snapshot!.labels = queueLabels({ target: 't', groupSize: 2, is_full: false, limit: null })
   assert.match(why(), 'the backups of its group')
   snapshot!.expires_ms = startMs
   assert.is(why(), '')

@@ -4,10 +4,10 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Contract } from '../../../src/api/contract.ts'
-import { backupLabels } from '../../../src/common/labels.ts'
 import type { Command } from '../../../src/data/command.ts'
 import { checkProjects } from '../../../src/services/cluster/projects/limits.ts'
 import { longestLockMs } from '../../../src/services/cluster/projects/records.ts'
+import { newBackups } from '../../../src/services/protection/backups/writing/queue.ts'
 import { ProjectMeter } from '../../../src/services/volume/space/project-meter.ts'
 import { before } from '../../helpers/before.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
@@ -140,10 +140,15 @@ test('a project above its used space gets nothing new except backups, until it i
   await failure(resize('full-a', 2 * MiB), 'no_space')
   assert.match(JSON.stringify(await api().call('status.show')), 'project_full')
   assert.match(await api().text('/metrics'), `shoal_project_used_bytes{project="full"} ${12 * MiB}`)
-  const labels = { [backupLabels.target]: 'nas' }
-  const snapshots = [{ volume: volume('full-a').id, name: 'b', identity: 'c'.repeat(32), labels }]
+  const snapshots = [
+    { volume: volume('full-a').id, name: 'b', identity: 'c'.repeat(32), labels: {} },
+  ]
   const times = { keep_ms: null, lock_ms: null, schedule_ms: null }
-  assert.not.throws(() => checkProjects(state, { type: 'begin_snapshots', snapshots, ...times }))
+  const begin = { type: 'begin_snapshots', snapshots, ...times } as const
+  const request = { target: 'nas', is_full: false, limit: null, peer: 1 }
+  const writes = newBackups([volume('full-a')], 'b', request).writes(state, snapshots)
+  assert.throws(() => checkProjects(state, { type: 'batch', commands: [begin] }))
+  checkProjects(state, { type: 'batch', commands: [begin, { type: 'write_documents', writes }] })
   await api().call('volume.purge', { params: { name: 'full-b' } })
   await measure(space)
   await create('full-c')

@@ -12,9 +12,9 @@ export const upgradeHealth: HealthSource = ({ state }) => {
   const [health, effect] = isOnlyOpened(state)
     ? ([
         'warn',
-        'changes are refused, and shares and the own schedules of volumes do not run',
+        'changes are refused, and shares, backups and the own schedules of volumes do not run',
       ] as const)
-    : (['ok', 'new features are refused'] as const)
+    : (['ok', 'new features are refused, and upgraded peers take no backups'] as const)
   const message = `the upgrade to cluster level ${state.level_newest} is not finished; until then, ${effect}`
   return [{ health, code: 'upgrade_unfinished', message, next: levelAdvice }]
 }

@@ -3,7 +3,6 @@
 
 import { formatInterval } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
-import { backupLabels } from '../../../common/labels.ts'
 import { formatSize } from '../../../common/units.ts'
 import type { Command, CommandOf } from '../../../data/command.ts'
 import {
@@ -13,6 +12,7 @@ import {
   type VolumeRecord,
 } from '../../../data/state.ts'
 import { createdId } from '../../../data/transaction.ts'
+import { writesBackupTask } from '../../../state/backup-queue.ts'
 import {
   keepsDeleted,
   type Project,
@@ -75,11 +75,12 @@ const rules: { [T in Command['type']]?: Rule<T> } = {
     withId(state, volume).map(({ name }) => ({ name, policy })),
   begin_snapshots: ({ snapshots, lock_ms: lockMs }, state) =>
     snapshots
-      .filter(({ labels = {} }) => !(backupLabels.target in labels))
       .flatMap(one => withId(state, one.volume))
       .map(({ name }) => ({ name, snapshots: 1, lockMs })),
   batch: ({ commands }, state) => {
-    const demands = commands.flatMap(one => demandsOf(one, state))
+    const isExempt = (one: Command) =>
+      one.type === 'begin_snapshots' && commands.some(writesBackupTask)
+    const demands = commands.flatMap(one => (isExempt(one) ? [] : demandsOf(one, state)))
     const plans = commands.flatMap(one =>
       one.type === 'plan_reservation' && one.volume === createdId ? (one.need ?? []) : [],
     )

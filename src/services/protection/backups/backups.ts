@@ -3,11 +3,12 @@
 
 import { ShoalError } from '../../../common/errors.ts'
 import { writeCommands } from '../../../data/documents.ts'
+import { requireUpgrade } from '../../../data/level.ts'
 import type { ClusterState, VolumeRecord } from '../../../data/state.ts'
 import { isEncrypted } from '../../../data/state.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
 import type { Decision } from '../../../data/transaction.ts'
-import { backupJobs, idleJob, queuedSnapshots } from '../../../state/backup-queue.ts'
+import { backupsOfVolume, jobRecord, queueOfJob } from '../../../state/backup-queue.ts'
 import { plaintextError } from '../../../state/keys.ts'
 import { findIntactVolume, findVolume, recycledNamed } from '../../../state/lookups.ts'
 import {
@@ -35,9 +36,8 @@ import {
 } from './job-views.ts'
 import { jointRestores, restoreStep } from './restoring/restorer.ts'
 import { findTarget, refuseUnfit, type Targets } from './targets/targets.ts'
-import { followBackups } from './writing/backup-task.ts'
-import { backupStep } from './writing/backup-writer.ts'
-import { queueBackups } from './writing/queue.ts'
+import { backupStep, cancelBackup } from './writing/backup-task.ts'
+import { newBackupName, newBackups } from './writing/queue.ts'
 
 /** The backups of one instant to take. `limit` is in bytes per second, for all volumes together. */
 export interface NewGroup {
@@ -53,7 +53,7 @@ export interface NewGroup {
 /** The name of the backups that a request has started, and the ID of their task. */
 interface StartedBackup {
   snapshot: string
-  task?: string
+  task: string
 }
 
 /** What `Backups.cancel` has ended. */
@@ -105,15 +105,16 @@ export class Backups {
   }
 
   /**
-   * Takes one snapshot of each volume at the same instant, which queues their backups, and returns the name
-   * that they share. A job that is failing tries again at once. It throws like `Snapshots.create`.
+   * Takes one snapshot of each volume at the same instant, starts the task that backs them up, and returns
+   * the name that they share. A job that is failing tries again at once. It throws like `Snapshots.create`.
    */
   async createGroup(
     { volumes: names, target, full, limit, freeze, prefix = null }: NewGroup,
     signal?: AbortSignal,
   ): Promise<StartedBackup> {
-    const { cluster } = this.#context
+    const { cluster, snapshots, selfId } = this.#context
     const check = (state: ClusterState) => {
+      requireUpgrade(state, 'a backup')
       const volumes = names.map(name => findVolume(state, name))
       refuseUnfit(findTarget(state, target), null)
       refuseReserved(state, volumes)
@@ -121,19 +122,24 @@ export class Backups {
     }
     const state = await cluster.state()
     const volumes = check(state)
-    const jobs = state.sites.backups.filter(
-      job => job.target === target && volumes.some(one => one.id === job.volume),
-    )
-    const request = { target, is_full: full, limit, freeze, isManual: true }
-    const snapshot = await cluster.provided(check, () =>
-      queueBackups(this.#context, volumes, request, signal),
-    )
+    const jobs = volumes.map(({ id }) => jobRecord(state, { volume: id, target }))
+    const request = { target, is_full: full, limit, peer: selfId()!, prefix }
+    const name = newBackupName(await cluster.nowMs())
+    const { task, snapshot, writes } = newBackups(volumes, name, request)
+    const wanted = {
+      snapshots: volumes.map(one => `${one.name}@${snapshot}`),
+      keep_ms: null,
+      lock_ms: null,
+      freeze,
+      // The limits on snapshot space never stop a backup, but they stop a queue from growing.
+      force: jobs.every(job => queueOfJob(state, job).every(one => one.member.phase)),
+    }
+    await cluster.provided(check, () => snapshots.create(wanted, signal, writes))
     const retry = { step: 'report', status: { progress: null, error: null } } as const
     const retries = jobs.filter(job => job.status.error).map(job => backupStep(job, retry))
     // The backups are queued, and a job also retries by itself.
     await cluster.change(retries).catch(() => undefined)
-    const task = await followBackups(this.#context, { volumes, target, snapshot }, prefix)
-    return { snapshot, ...(task && { task }) }
+    return { snapshot, task }
   }
 
   /** Adds or replaces the own schedule of a volume for a target. */
@@ -205,23 +211,18 @@ export class Backups {
           reply: () => ({ cancelled: restore.is_done ? 'notice' : kind }),
         }
       }
-      const own = backupJobs(state).filter(
-        one =>
-          one.volume === id && (target ?? one.target) === one.target && scope(name, one.target),
+      const isMeant = (one: string) => (target ?? one) === one && scope(name, one)
+      // A pending snapshot cannot be deleted.
+      const backups = backupsOfVolume(state, id).filter(
+        one => isMeant(one.task.data.target) && one.snapshot?.state !== 'pending',
       )
-      const jobs = own.filter(one => one.current || one.request)
-      const queued = own
-        .flatMap(job => queuedSnapshots(state, job))
-        .filter(one => one.state === 'sealed')
-      if (jobs.length + queued.length === 0)
+      if (backups.length === 0) {
+        requireUpgrade(state, 'cancelling a backup')
         throw new ShoalError('not_found', `no backup or restore of ${name} is running`, {
           next: 'shoal backup status',
         })
-      const snapshots = queued.map((one): [number, number] => [id, one.id])
-      const writes = [
-        ...(snapshots.length > 0 ? [{ type: 'delete_snapshots', snapshots } as const] : []),
-        ...jobs.map(job => backupStep(job, { step: 'cancel' })),
-      ]
+      }
+      const writes = backups.flatMap(one => cancelBackup(state, one))
       return { writes, reply: () => ({ cancelled: 'backup' }) }
     })
   }
@@ -229,8 +230,7 @@ export class Backups {
   async #viewOf(volume: number, target: string): Promise<BackupJobView> {
     const { cluster } = this.#context
     const state = await cluster.state()
-    const job = state.sites.backups.find(one => one.volume === volume && one.target === target)
-    return backupJobViews(state, [job ?? idleJob(volume, target)], await cluster.nowMs())[0]!
+    return backupJobViews(state, [jobRecord(state, { volume, target })], await cluster.nowMs())[0]!
   }
 }
 

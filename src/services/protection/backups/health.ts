@@ -3,6 +3,7 @@
 import { formatDuration } from '../../../common/duration.ts'
 import { type Finding, firstOfEachCode } from '../../../common/finding.ts'
 import { mutant } from '../../../common/mutants.ts'
+import { isUpgraded, levelAdvice } from '../../../data/level.ts'
 import type {
   BackupJobRecord,
   BackupTargetRecord,
@@ -89,7 +90,7 @@ function backupFinding(
     health: 'warn',
     code: 'backup_late',
     message,
-    next: 'check its progress and its limit: shoal backup status',
+    next: isUpgraded(state) ? 'check its progress and its limit: shoal backup status' : levelAdvice,
   }
 }
 

@@ -53,7 +53,7 @@ import { isoTime, type Retention, rulesOf } from './job-views.ts'
 import type { TestRestores } from './restoring/test-restores.ts'
 import type { Targets } from './targets/targets.ts'
 import type { Verifier, VerifyView } from './verifier.ts'
-import { backupStep } from './writing/backup-writer.ts'
+import { backupStep } from './writing/backup-task.ts'
 
 /** A backup in a target. The sizes, in bytes, are null if its manifest is damaged. */
 export interface BackupView extends BackupId {

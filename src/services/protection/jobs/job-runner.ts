@@ -193,7 +193,7 @@ export class JobRunner {
     const recordProgress = async () => {
       const progress = attempt.progress()
       // An earlier error is obsolete once data moves again.
-      if (progress && progress[0] > 0) await record({ progress, error: null })
+      if (progress) await record({ progress, error: progress[0] > 0 ? null : recorded.error })
     }
     const run = () => afterOtherSnapshots(this.#cluster, signal, () => job.run(attempt))
     try {

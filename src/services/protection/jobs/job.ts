@@ -5,8 +5,9 @@ import type { Timing } from '../../../common/calendar.ts'
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import type { Applied, Command, JobExport } from '../../../data/command.ts'
+import type { Applied, JobExport } from '../../../data/command.ts'
 import type { ClusterState, JobStatus, SnapshotRecord, VolumeRecord } from '../../../data/state.ts'
+import type { Writes } from '../../../data/transaction.ts'
 import { native, type StreamOrigin, type Transfer, type TransferExport } from '../../../native.ts'
 import type {
   ClusterRestoreProgress,
@@ -31,7 +32,7 @@ const snapshotTriesMax = 10
  */
 export interface Job {
   id: string
-  kind: 'mirror' | 'backup' | 'restore' | 'verify' | 'upkeep' | 'rebuild'
+  kind: 'mirror' | 'backup' | 'restore' | 'verify' | 'upkeep' | 'cleanup' | 'rebuild'
   /**
    * The backup target or the remote cluster that the job talks to. Each has its own limit of
    * running jobs, because it may hang.
@@ -65,8 +66,8 @@ export interface Job {
   /** A text that describes the job's work. A running attempt is interrupted when it changes. */
   version: string
   status: JobStatus
-  /** Returns the command that records a status. */
-  report: (status: JobStatus) => Command | Promise<Command>
+  /** Returns the writes that record a status. */
+  report: (status: JobStatus) => Writes | Promise<Writes>
   run: (attempt: Attempt) => Promise<void>
 }
 

@@ -3,18 +3,14 @@
 
 import { nextPeriodMs, periodAt } from '../../../common/calendar.ts'
 import { keptSnapshots } from '../../../common/retention.ts'
+import { isUpgraded } from '../../../data/level.ts'
 import type {
   BackupJobRecord,
   ClusterState,
   SnapshotRecord,
   VolumeRecord,
 } from '../../../data/state.ts'
-import {
-  backupJobs,
-  queuedBackupOf,
-  queuedSnapshots,
-  unfinishedSnapshots,
-} from '../../../state/backup-queue.ts'
+import { backupJobs, queueOfJob, unfinishedSnapshots } from '../../../state/backup-queue.ts'
 import { waitingVolumes } from '../../../state/documents/pending-conversions.ts'
 import { precedesStep } from '../../../state/documents/time-steps.ts'
 import { isTransferExport } from '../../../state/exports/transfer-exports.ts'
@@ -34,6 +30,7 @@ import {
 } from '../../../state/schedules/records.ts'
 import { backupJobId } from '../../../state/sites.ts'
 import { longestLockMs } from '../../cluster/projects/records.ts'
+import { isBackupName } from '../backups/format/layout.ts'
 
 /** One snapshot of each of `volumes`, taken at the same instant. */
 export interface Capture {
@@ -60,7 +57,7 @@ export interface SchedulePlan {
 /** Returns the work that is due at the cluster time `nowMs`. */
 export function planSchedules(state: ClusterState, nowMs: number): SchedulePlan {
   const plan: SchedulePlan = { captures: [], deletions: [], nextMs: Infinity }
-  const schedules = allSchedules(state)
+  const schedules = allSchedules(state).filter(one => one.target === null || isUpgraded(state))
   if (schedules.length === 0) return plan
   const jobs = new Map(backupJobs(state).map(job => [backupJobId(job), job]))
   const receiving = new Set(state.exports.filter(isTransferExport).map(one => one.volume))
@@ -84,7 +81,7 @@ export function planSchedules(state: ClusterState, nowMs: number): SchedulePlan 
         : !isCurrent(
             state,
             schedule,
-            lastCaptureMs(schedule, volumes[0]!, jobOf(volumes[0]!)),
+            lastCaptureMs(state, schedule, volumes[0]!, jobOf(volumes[0]!)),
             nowMs,
           )
       if (isDue && !volumes.some(isBusy) && obstacleOf(state, schedule, volumes) === null) {
@@ -164,16 +161,23 @@ function isGroupDue(
  * because it replaces the schedule's own snapshot.
  */
 function lastCaptureMs(
+  state: ClusterState,
   schedule: NamedSchedule,
   volume: VolumeRecord,
   job: BackupJobRecord | undefined,
 ): number {
-  // The snapshot of a cancelled backup has an expiry.
-  const own = snapshotsBy(schedule, volume).findLast(
-    one => one.expires_ms === null && (queuedBackupOf(one)?.target ?? null) === schedule.target,
-  )
+  const candidates =
+    schedule.target === null
+      ? plainSnapshotsBy(schedule, volume)
+      : unfinishedSnapshots(state, { volume: volume.id, target: schedule.target })
+  const own = candidates.findLast(one => one.expires_ms === null && hasTaken(schedule, one))
   const times = [own?.created_ms, backupTimeMs(volume, job), job?.current?.started_ms]
   return Math.max(...times.map(ms => ms ?? -Infinity))
+}
+
+/** Returns the snapshots of a schedule, except those of its backups from a time when it had a target. */
+function plainSnapshotsBy(schedule: NamedSchedule, volume: VolumeRecord): SnapshotRecord[] {
+  return snapshotsBy(schedule, volume).filter(one => !isBackupName(one.name))
 }
 
 /** Returns the running peer that has all devices and exports of the volumes, if there is one. */
@@ -194,8 +198,9 @@ export function surplusSnapshots(
   volumes: readonly VolumeRecord[],
   owed: readonly Term[] = [],
 ): SnapshotRecord[][] {
-  const isRetained = (one: SnapshotRecord) => one.state === 'sealed' && !queuedBackupOf(one)
-  const own = volumes.map(volume => snapshotsBy(schedule, volume).filter(isRetained))
+  const own = volumes.map(volume =>
+    plainSnapshotsBy(schedule, volume).filter(one => one.state === 'sealed'),
+  )
   const all = own.flat().sort((one, other) => one.id - other.id)
   const kept = [schedule, ...owed].flatMap(retention => keptSnapshots(all, retention))
   // The newest always stays, also if the first tier has a longer period than the interval.
@@ -219,7 +224,8 @@ function supersededSnapshots(
     members.map(job => job && unfinishedSnapshots(state, job).find(isOwn)?.group),
   )
   return jobs.map(job => {
-    const queued = job ? queuedSnapshots(state, job).filter(isOwn) : []
+    const waiting = (job ? queueOfJob(state, job) : []).filter(one => !one.member.phase)
+    const queued = waiting.map(one => one.snapshot!).filter(isOwn)
     return queued.slice(0, -1).filter(one => !nextInstants.has(one.group))
   })
 }

@@ -20,9 +20,9 @@ import {
   titleOf,
 } from '../../../state/schedules/records.ts'
 import { refuseScheduledSnapshot } from '../../cluster/capacity/space-limits.ts'
-import { newIdentity } from '../../volume/snapshots/cut.ts'
+import { type Alongside, beginSnapshots, newIdentity } from '../../volume/snapshots/cut.ts'
 import { readIndexUsage, refuseFullIndex } from '../../volume/snapshots/space.ts'
-import { backupSnapshot } from '../backups/writing/queue.ts'
+import { newBackupName, newBackups } from '../backups/writing/queue.ts'
 import type { SiteContext } from '../jobs/job.ts'
 import { type Capture, lockOf, planSchedules } from './plan.ts'
 
@@ -186,8 +186,8 @@ export class ScheduleRunner {
     { schedule, volumes }: Capture,
     nowMs: number,
   ): Promise<string | null> {
-    const { cluster, snapshots } = this.#context
-    const { name, labels } = snapshotOf(schedule, volumes.length, nowMs)
+    const { cluster, snapshots, selfId } = this.#context
+    const { name, labels, alongside } = snapshotOf({ schedule, volumes }, nowMs, selfId()!)
     // The limits on snapshot space never stop a backup.
     if (schedule.target === null)
       for (const volume of volumes) refuseScheduledSnapshot(state, volume)
@@ -199,7 +199,11 @@ export class ScheduleRunner {
       refuseFullIndex(state, policy, await readIndexUsage(cluster))
       const times = { keep_ms: null, lock_ms, schedule_ms: schedule.every_ms }
       const one = { volume, name, labels, identity: newIdentity(systemRandom) }
-      await cluster.change({ type: 'begin_snapshots', snapshots: [one], ...times })
+      await beginSnapshots(
+        cluster,
+        { type: 'begin_snapshots', snapshots: [one], ...times },
+        alongside,
+      )
       return null
     }
     const names = volumes.map(one => `${one.name}@${name}`)
@@ -212,12 +216,12 @@ export class ScheduleRunner {
       force: true,
     }
     try {
-      await snapshots.create({ ...wanted, freeze }, this.#stop.signal)
+      await snapshots.create({ ...wanted, freeze }, this.#stop.signal, alongside)
       return null
     } catch (thrown) {
       if (!freeze || this.#stop.signal.aborted) throw thrown
       // A snapshot as after a power failure is better than none.
-      await snapshots.create({ ...wanted, freeze: false }, this.#stop.signal)
+      await snapshots.create({ ...wanted, freeze: false }, this.#stop.signal, alongside)
       const why = describe(toShoalError(thrown))
       await this.#report(schedule, 'schedule_not_frozen', `took ${name} without a freeze: ${why}`)
       return why
@@ -271,18 +275,22 @@ export class ScheduleRunner {
   }
 }
 
-/** Returns the name and the labels of the snapshots that a schedule takes at the cluster time `nowMs`. */
+/**
+ * Returns the name and the labels of the snapshots that the peer `peer` takes at the cluster time `nowMs`,
+ * and the writes that queue their backups.
+ */
 function snapshotOf(
-  schedule: NamedSchedule,
-  groupSize: number,
+  { schedule, volumes }: Pick<Capture, 'schedule' | 'volumes'>,
   nowMs: number,
-): { name: string; labels: Labels } {
+  peer: number,
+): { name: string; labels: Labels; alongside?: Alongside } {
   const { name, target } = schedule
-  const own: Labels = isUnlabelled(schedule) ? {} : { [scheduleLabel]: name }
-  if (target === null) return { name: `${name}-${timeStamp(nowMs)}`, labels: own }
+  const labels: Labels = isUnlabelled(schedule) ? {} : { [scheduleLabel]: name }
+  if (target === null) return { name: `${name}-${timeStamp(nowMs)}`, labels }
   // The job reads the limit from the schedule, so that a change applies to a running backup.
-  const queued = backupSnapshot({ target, groupSize, is_full: false, limit: null }, nowMs)
-  return { name: queued.name, labels: { ...own, ...queued.labels } }
+  const request = { target, is_full: false, limit: null, peer, is_automatic: true } as const
+  const { snapshot, writes } = newBackups(volumes, newBackupName(nowMs), request)
+  return { name: snapshot, labels, alongside: writes }
 }
 
 function describe({ message, why, next }: ShoalError): string {

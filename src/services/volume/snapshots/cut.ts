@@ -9,6 +9,7 @@ import type { Random } from '../../../common/random.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { CommandOf } from '../../../data/command.ts'
 import { type ClusterState, headPeer, peerName } from '../../../data/state.ts'
+import type { Write } from '../../../data/transaction.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
 
 /**
@@ -29,6 +30,15 @@ export interface CutLimits {
 
 type Begin = CommandOf<'begin_snapshots'>
 
+/** Returns further writes for each commit that begins these snapshots. */
+export type Alongside = (state: ClusterState, snapshots: Begin['snapshots']) => Write[]
+
+/** Begins snapshots, without waiting for them. */
+export function beginSnapshots(cluster: ClusterPort, command: Begin, alongside?: Alongside) {
+  if (!alongside) return cluster.change(command)
+  return cluster.change(state => [command, ...alongside(state, command.snapshots)])
+}
+
 /** Draws the identity of a new snapshot: 128 bits, which no other snapshot in any cluster has. */
 export function newIdentity(random: Random): string {
   return random.hex(16)
@@ -42,12 +52,13 @@ export async function cutGroup(
   cluster: ClusterPort,
   command: Begin,
   { clock, timeoutMs, signal }: CutLimits,
+  alongside?: Alongside,
 ): Promise<number> {
   const endMs = clock.monotonicMs() + timeoutMs
   const mayWait = () => !signal.aborted && clock.monotonicMs() < endMs
   let why = 'another snapshot of one of the volumes is being taken'
   for (let attempt = 1; mayWait(); attempt++) {
-    const group = await begin(cluster, command)
+    const group = await begin(cluster, command, alongside)
     if (group !== null) {
       const hasEnded = async () =>
         !isPending(await cluster.state(), group) || !mayWait() || undefined
@@ -67,10 +78,14 @@ export async function cutGroup(
 }
 
 /** Returns the ID of the new group, or null if one of the volumes belongs to a pending group. */
-async function begin(cluster: ClusterPort, command: Begin): Promise<number | null> {
+async function begin(
+  cluster: ClusterPort,
+  command: Begin,
+  alongside?: Alongside,
+): Promise<number | null> {
   try {
-    const applied = await cluster.change(command)
-    if (applied.type !== 'snapshots') throw new Error(`unexpected outcome ${applied.type}`)
+    const applied = await beginSnapshots(cluster, command, alongside)
+    if (applied?.type !== 'snapshots') throw new Error(`unexpected outcome ${applied?.type}`)
     return applied.group
   } catch (thrown) {
     if (thrown instanceof ShoalError && thrown.data?.code === 'in_use') return null

@@ -32,7 +32,7 @@ import {
 import { differentError, isTaken, refuseDifferent } from '../if-absent.ts'
 import { type ListQuery, selectPage } from '../listing.ts'
 import { measureEach } from '../usage.ts'
-import { cutGroup, newIdentity } from './cut.ts'
+import { type Alongside, cutGroup, newIdentity } from './cut.ts'
 import { measureSpace } from './exclusive-space.ts'
 import type { Freezer } from './freezer.ts'
 import {
@@ -194,9 +194,10 @@ export class Snapshots {
   async create(
     wanted: NewSnapshots,
     signal: AbortSignal = new AbortController().signal,
+    alongside?: Alongside,
   ): Promise<SnapshotView[]> {
     try {
-      return await this.#take(wanted, signal)
+      return await this.#take(wanted, signal, alongside)
     } catch (thrown) {
       if (!wanted.if_absent || !isTaken(thrown)) throw thrown
       const found = await Promise.allSettled(wanted.snapshots.map(name => this.show(name, false)))
@@ -208,7 +209,11 @@ export class Snapshots {
     }
   }
 
-  async #take(wanted: NewSnapshots, signal: AbortSignal): Promise<SnapshotView[]> {
+  async #take(
+    wanted: NewSnapshots,
+    signal: AbortSignal,
+    alongside?: Alongside,
+  ): Promise<SnapshotView[]> {
     refuseRepeated(wanted.snapshots)
     const labels = checkLabels(wanted.labels ?? {})
     const state = await this.#cluster.state()
@@ -238,10 +243,11 @@ export class Snapshots {
       lock_ms,
       schedule_ms: null,
     } as const
+    const limits = { clock: this.#init.clock, timeoutMs, signal }
     const cut = () =>
       this.#cluster.provided(
         now => checkNewSnapshots(now, wanted),
-        () => cutGroup(this.#cluster, command, { clock: this.#init.clock, timeoutMs, signal }),
+        () => cutGroup(this.#cluster, command, limits, alongside),
       )
     const taken = isFrozen ? this.#init.freezer.run(state, volumes, signal, cut) : cut()
     // Nothing has flushed a detached volume, whose last user may have crashed.

@@ -274,6 +274,11 @@ export function backupName(timeMs: number, digits: string): string {
   return `backup-${timeStamp(timeMs)}-${digits}`
 }
 
+/** Returns whether a name is one of `backupName`. That of a schedule's snapshot ends with the time. */
+export function isBackupName(text: string): boolean {
+  return /^backup-\d{8}-\d{6}-[0-9a-f]{4}$/.test(text)
+}
+
 /** Returns the time in ms that the name of a chain or of a backup contains, or NaN. */
 export function timeIn(text: string): number {
   const [, y, m, d, hh, mm, ss] = /(\d{4})(\d\d)(\d\d)-(\d\d)(\d\d)(\d\d)/.exec(text) ?? []

@@ -6,6 +6,7 @@ import type { ClusterPort } from '../../../../data/cluster-port.ts'
 import type { DocumentWrite } from '../../../../data/command.ts'
 import type { ClusterState } from '../../../../data/state.ts'
 import {
+  backupLeftovers,
   backupPins,
   formerChains,
   keptVersions,
@@ -176,7 +177,7 @@ export function forgetTarget(state: ClusterState, target: string): DocumentWrite
     targetFindings.write(state, target, undefined),
     keptVersions.write(state, target, undefined),
     upkeeps.write(state, target, undefined),
-    ...[backupPins, reusedNames, formerChains].flatMap(collection =>
+    ...[backupPins, reusedNames, formerChains, backupLeftovers].flatMap(collection =>
       [...collection.all(state).keys()]
         .filter(name => name.startsWith(`${target}/`))
         .map(name => collection.write(state, name, undefined)),

@@ -1,12 +1,11 @@
 // The job that backs a volume up (docs/internals/formats/backup-target.md). It starts the next queued
-// snapshot, chooses a chain, uploads the parts that the target lacks, writes the manifest, and
+// backup, chooses a chain, uploads the parts that the target lacks, writes the manifest, and
 // applies the retention. The target itself records how far an interrupted attempt has come.
 
 import { ShoalError, toShoalError } from '../../../../common/errors.ts'
 import { invariant } from '../../../../common/invariant.ts'
-import { scheduleLabel } from '../../../../common/labels.ts'
 import { mutant } from '../../../../common/mutants.ts'
-import type { BackupStep, Command } from '../../../../data/command.ts'
+import { isUpgraded } from '../../../../data/level.ts'
 import {
   type BackupJobRecord,
   type BackupRun,
@@ -15,13 +14,7 @@ import {
   isEncrypted,
   type SnapshotRecord,
 } from '../../../../data/state.ts'
-import {
-  backupJobs,
-  hasWork,
-  queuedBackupOf,
-  queuedSnapshots,
-  unfinishedSnapshots,
-} from '../../../../state/backup-queue.ts'
+import { backupJobs, type QueuedBackup, queueOfJob } from '../../../../state/backup-queue.ts'
 import { Consistency } from '../../../../state/consistency.ts'
 import { LossRecorder, precedesAcceptedLoss } from '../../../../state/documents/accepted-loss.ts'
 import { projectLookup } from '../../../../state/documents/projects.ts'
@@ -81,8 +74,9 @@ import { knownCatalog } from '../history/pins.ts'
 import { mayGrow, type RetentionRules } from '../history/retention.ts'
 import { checkReuse } from '../history/reused-names.ts'
 import type { Targets } from '../targets/targets.ts'
-import { noteBackedUp } from './backup-task.ts'
-import { queueBackups } from './queue.ts'
+import { backupStep, cancelBackup, changeMember, completeBackup, reread } from './backup-task.ts'
+import { noteLeftovers } from './leftovers.ts'
+import { newBackupName } from './queue.ts'
 import { type Stored, upload } from './upload.ts'
 
 /**
@@ -90,14 +84,6 @@ import { type Stored, upload } from './upload.ts'
  * to 30 TiB.
  */
 const listedPartsMax = 1_000_000
-
-/** Returns the command that applies a step to a backup job. */
-export function backupStep(
-  { volume, target }: Pick<BackupJobRecord, 'volume' | 'target'>,
-  change: BackupStep,
-): Command {
-  return { type: 'change_backup', volume, target, change }
-}
 
 /** Returns whether the volume of a job is in the recycle bin, or is `reserved` by a mirror or a restore. */
 export function isSuspended(
@@ -138,10 +124,11 @@ export class BackupWriter {
   }
 
   jobs(state: ClusterState): Job[] {
+    if (!isUpgraded(state)) return []
     const reserved = reservedVolumes(state)
     const schedulesOf = backupSchedulesIn(state)
     const due = backupJobs(state).filter(
-      job => hasWork(state, job) && !isSuspended(state, job, reserved),
+      job => queueOfJob(state, job).length > 0 && !isSuspended(state, job, reserved),
     )
     return withoutWaitingClones(state, due).map(job => this.#jobOf(state, job, schedulesOf(job)))
   }
@@ -149,11 +136,12 @@ export class BackupWriter {
   #jobOf(state: ClusterState, job: BackupJobRecord, schedules: NamedSchedule[]): Job {
     const { current, target } = job
     const volume = volumeById(state, job.volume)
-    const unfinished = unfinishedSnapshots(state, job)
+    const queue = queueOfJob(state, job)
+    const next = queue.find(one => one.member.identity === current?.identity) ?? queue[0]!
     // The operator waits for a manual backup, whatever the schedules of its volume are. The backups
     // of a volume are uploaded in order, so those before it are just as urgent.
-    const manual = unfinished.findLast(one => one.labels[scheduleLabel] === undefined)
-    const snapshot = manual ?? unfinished[0]
+    const manual = queue.findLast(one => !one.task.is_automatic)
+    const { snapshot } = manual ?? next
     const timings = manual || !snapshot ? [] : schedules
     const limits = limitsOf(job, schedules)
     if (mutant('LimitPerVolume')) for (const limit of limits) limit.key += `/${volume.id}`
@@ -172,45 +160,56 @@ export class BackupWriter {
       version: JSON.stringify([current?.identity, limits, sealed]),
       status: job.status,
       report: status => backupStep(job, { step: 'report', status }),
-      run: attempt =>
-        current ? this.#write(job, current, rate, attempt) : this.#start(job, attempt.signal),
+      run: attempt => {
+        if (current) return this.#write(job, next, rate, attempt)
+        if (next.snapshot) return this.#start(job, next, attempt.signal)
+        return this.#replaceSnapshot(job, next, attempt.signal)
+      },
     }
   }
 
-  /** Makes the oldest queued snapshot the current run. */
-  async #start(job: BackupJobRecord, signal: AbortSignal): Promise<void> {
+  /** Makes the state machine hold the snapshot of a backup, and the base of its job. */
+  async #start(job: BackupJobRecord, planned: QueuedBackup, signal: AbortSignal): Promise<void> {
     const { cluster } = this.#context
-    const [snapshot] = queuedSnapshots(await cluster.state(), job)
-    if (!snapshot) return this.#replaceSnapshot(job, signal)
-    if (snapshot.state === 'pending') {
+    const { state: sealing, group, identity, name } = planned.snapshot!
+    if (sealing === 'pending') {
       // The schedule or the command that has begun the snapshot reports its failure.
-      const sealing = awaitSealed(cluster, { type: 'snapshots', group: snapshot.group }, signal)
-      return sealing.catch(() => signal.throwIfAborted())
+      const sealed = awaitSealed(cluster, { type: 'snapshots', group }, signal)
+      return sealed.catch(() => signal.throwIfAborted())
     }
-    const { identity, name } = snapshot
-    const { is_full, limit } = queuedBackupOf(snapshot)!
-    await cluster
-      .change([
-        // This fails if the snapshot has been deleted meanwhile, as a cancellation does.
-        { type: 'set_labels', volume: job.volume, snapshot: snapshot.id, changes: {} },
+    await cluster.change(state => {
+      const backup = reread(state, planned)
+      if (!backup?.snapshot) return []
+      const { is_full, limit } = backup.task.data
+      return [
         backupStep(job, { step: 'request', request: { is_full, limit } }),
         backupStep(job, { step: 'start', identity, name }),
-      ])
-      .catch(async thrown => {
-        const state = await cluster.state()
-        if (queuedSnapshots(state, job).some(one => one.id === snapshot.id)) throw thrown
-      })
+        changeMember(state, backup, { phase: 'started', name: volumeById(state, job.volume).name }),
+      ]
+    })
   }
 
-  /** Queues a snapshot for the `request` of a job, which a run leaves behind if it loses its own. */
-  async #replaceSnapshot(planned: BackupJobRecord, signal: AbortSignal): Promise<void> {
-    const { cluster } = this.#context
-    await cluster.catchUp()
-    const state = await cluster.state()
-    const job = state.sites.backups.find(one => backupJobId(one) === backupJobId(planned))
-    if (!job?.request || queuedSnapshots(state, job).length > 0) return
-    const request = { ...job.request, target: job.target, freeze: false }
-    await queueBackups(this.#context, [volumeById(state, job.volume)], request, signal)
+  /** Takes a new snapshot for a backup that has lost its own. A scheduled one yields to any that waits. */
+  async #replaceSnapshot(job: BackupJobRecord, planned: QueuedBackup, signal: AbortSignal) {
+    const { cluster, snapshots } = this.#context
+    if (planned.task.is_automatic && queueOfJob(await cluster.state(), job).length > 1) {
+      return void (await cluster.change(state => {
+        const backup = reread(state, planned)
+        return backup ? cancelBackup(state, backup) : []
+      }))
+    }
+    const { name } = volumeById(await cluster.state(), job.volume)
+    const names = [`${name}@${newBackupName(await cluster.nowMs())}`]
+    const wanted = { snapshots: names, keep_ms: null, lock_ms: null, freeze: false, force: true }
+    await snapshots.create(wanted, signal, (state, [taken]) => {
+      const member = { volume: job.volume, identity: taken!.identity, phase: 'started' } as const
+      // The cluster may have aborted the new snapshot, which is then begun again.
+      const backup = reread(state, planned) ?? stillQueued(state, { ...planned, member })
+      return [
+        ...noteLeftovers(state, job.target, planned.member),
+        changeMember(state, backup, member),
+      ]
+    })
   }
 
   /**
@@ -219,11 +218,12 @@ export class BackupWriter {
    */
   async #write(
     job: BackupJobRecord,
-    run: BackupRun,
+    backup: QueuedBackup,
     limit: number | null,
     attempt: Attempt,
   ): Promise<void> {
     const { cluster, clock } = this.#context
+    const run = job.current!
     if (!(await this.#hasSnapshot(job, run))) return
     const archive = await this.#targets.open(job.target)
     const state = await cluster.state()
@@ -257,9 +257,12 @@ export class BackupWriter {
       if (planned.image && id.sequence === 0)
         await checkImage(await cluster.state(), archive, planned.image, volume.id)
       const previous = predecessorsOf(id, await archive.backups(id.volume))
-      const manifest = { ...manifestOf(state, job, planned, stored), previous }
+      const manifest = { ...manifestOf(state, job, backup, planned, stored), previous }
       if (await new Consistency(cluster).confirmed(volume.id, to.id)) manifest.frozen = true
       attempt.signal.throwIfAborted()
+      await cluster.change(now =>
+        changeMember(now, stillQueued(now, backup), { phase: 'uploaded' }),
+      )
       await archive.manifests.put(manifest)
       if (id.sequence === 0) await this.#reportMissing(state, job, archive)
     }
@@ -274,8 +277,7 @@ export class BackupWriter {
       await this.#expire(retentionOf(now, current), archive, newest)
     // The backup is complete, and the next one repeats a check that has failed.
     await checkReuse(cluster, archive, { id: job.volume, name: id.volume }).catch(() => undefined)
-    const finish = backupStep(job, { step: 'finish', identity: run.identity })
-    await cluster.change(latest => [finish, ...noteBackedUp(latest, job)])
+    await cluster.change(latest => completeBackup(latest, stillQueued(latest, backup), run.name))
   }
 
   /**
@@ -309,20 +311,15 @@ export class BackupWriter {
     return true
   }
 
-  /** Replaces the current run by one with another snapshot. */
+  /**
+   * Releases the snapshot of a run, so that its backup gets another. The state machine keeps the error of a
+   * job only while that has a request.
+   */
   async #startOver(job: BackupJobRecord, { identity, request }: BackupRun): Promise<void> {
-    const { cluster } = this.#context
-    const state = await cluster.state()
-    const volume = volumeById(state, job.volume)
-    const isManual = (one?: SnapshotRecord) => one !== undefined && queuedBackupOf(one)?.isManual
-    const steps: BackupStep[] = [{ step: 'cancel' }]
-    if (!isManual(snapshotWith(volume, identity))) steps.push({ step: 'request', request })
-    else if (!queuedSnapshots(state, job).some(isManual)) {
-      // The request in a job's record cannot state that it is manual, so its successor is queued first.
-      const successor = { ...request, target: job.target, freeze: false, isManual: true }
-      await queueBackups(this.#context, [volume], successor)
-    }
-    await cluster.change(steps.map(one => backupStep(job, one)))
+    await this.#context.cluster.change(state => {
+      if (state.sites.backups.every(one => one.current?.identity !== identity)) return []
+      return [backupStep(job, { step: 'cancel' }), backupStep(job, { step: 'request', request })]
+    })
   }
 
   /**
@@ -365,6 +362,13 @@ export class BackupWriter {
   }
 }
 
+/** Returns a backup as `state` has it. @throws ShoalError `conflict` if it has ended. */
+function stillQueued(state: ClusterState, planned: QueuedBackup): QueuedBackup {
+  const backup = reread(state, planned)
+  if (backup) return backup
+  throw new ShoalError('conflict', `${planned.task.title} was cancelled, or has started over`)
+}
+
 /** The place and the content of a backup. The chain of a clone may build on the backup of its `image`. */
 interface PlannedBackup {
   id: BackupId
@@ -375,6 +379,7 @@ interface PlannedBackup {
 function manifestOf(
   state: ClusterState,
   job: BackupJobRecord,
+  { task }: QueuedBackup,
   { id, span: { volume, from, to }, image }: PlannedBackup,
   { stored_bytes, data_bytes, parts, changes_sha256 }: Stored,
 ): Manifest {
@@ -382,7 +387,7 @@ function manifestOf(
     (id.sequence === 0 && !image) === (from === null),
     'only the first backup of a chain is full',
   )
-  const groupSize = queuedBackupOf(to)?.groupSize ?? 1
+  const groupSize = to.name === task.data.snapshot ? task.data.group_size : 1
   const isScheduled = schedulesIn(state)(job).length > 0 || job.schedule !== null
   const retention = isScheduled ? retentionOf(state, job) : []
   const project = projectLookup(state)(volume.name)
@@ -401,7 +406,7 @@ function manifestOf(
     settings: settingsOf(state, volume, shortBackupSchedule(state, job) ?? job.schedule),
     ...(retention.length > 0 && { retention }),
     ...(groupSize > 1 && { group_size: groupSize }),
-    manual: queuedBackupOf(to)?.isManual ?? false,
+    manual: !task.is_automatic,
     volume_id: volume.id,
     snapshot_id: to.id,
     incarnation: state.incarnation,

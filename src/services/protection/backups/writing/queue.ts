@@ -1,51 +1,52 @@
-// Begins backups. Each one begins as a snapshot whose labels ask for it, whether a schedule or the
-// operator has taken that snapshot (docs/internals/backups.md). `BackupWriter` uploads these snapshots in
-// order.
-import type { Labels } from '../../../../common/labels.ts'
+// Begins backups, for the operator and for the schedules. One commit begins the snapshots and writes their
+// task, so a backup has the data of that moment even if its target is down (docs/internals/backups.md).
 import { systemRandom } from '../../../../common/random.ts'
+import type { DocumentWrite } from '../../../../data/command.ts'
 import type { ClusterState, VolumeRecord } from '../../../../data/state.ts'
-import { type QueuedBackup, queuedSnapshots, queueLabels } from '../../../../state/backup-queue.ts'
-import type { SiteContext } from '../../jobs/job.ts'
+import type { BackupMember, BackupTaskData } from '../../../../state/backup-queue.ts'
+import {
+  type NewTask,
+  newTaskId,
+  startTask,
+  taskOutcomes,
+} from '../../../../state/documents/tasks.ts'
 import { backupName } from '../format/layout.ts'
 
-/** The backups of one instant to take. `limit` is in bytes per second, for all volumes together. */
-export interface BackupRequest extends Omit<QueuedBackup, 'groupSize'> {
-  freeze: boolean
+/** The options of the backups of one instant, and on whose behalf they are taken. */
+export type BackupRequest = Pick<BackupTaskData, 'target' | 'is_full' | 'limit'> &
+  Pick<NewTask<unknown>, 'peer' | 'prefix' | 'is_automatic'>
+
+/** Backups whose snapshots have not begun yet. */
+export interface NewBackups {
+  task: string
+  snapshot: string
+  /** Returns the writes for the commit that begins these snapshots. */
+  writes: (state: ClusterState, snapshots: readonly BackupMember[]) => DocumentWrite[]
 }
 
-/** Returns the name and the labels of snapshots that ask for their backups. `nowMs` is the cluster time. */
-export function backupSnapshot(
-  wanted: QueuedBackup,
-  nowMs: number,
-): { name: string; labels: Labels } {
-  return { name: backupName(nowMs, systemRandom.hex(2)), labels: queueLabels(wanted) }
+/** Returns a name for the snapshots of backups that are taken at the cluster time `nowMs`. */
+export function newBackupName(nowMs: number): string {
+  return backupName(nowMs, systemRandom.hex(2))
 }
 
-/**
- * Takes one such snapshot of each volume at the same instant, and returns the name that they share.
- * @throws As `Snapshots.create`.
- */
-export async function queueBackups(
-  { cluster, snapshots }: SiteContext,
-  volumes: readonly VolumeRecord[],
-  { freeze, ...request }: BackupRequest,
-  signal?: AbortSignal,
-): Promise<string> {
-  const wanted = { ...request, groupSize: volumes.length }
-  const { name, labels } = backupSnapshot(wanted, await cluster.nowMs())
-  const names = volumes.map(volume => `${volume.name}@${name}`)
-  // The limits on snapshot space never stop a backup, but they stop a queue from growing.
-  const force = !hasQueue(await cluster.state(), volumes, request.target)
-  await snapshots.create(
-    { snapshots: names, keep_ms: null, lock_ms: null, freeze, labels, force },
-    signal,
-  )
-  return name
-}
-
-function hasQueue(state: ClusterState, volumes: readonly VolumeRecord[], target: string): boolean {
-  const jobs = state.sites.backups.filter(
-    job => job.target === target && volumes.some(one => one.id === job.volume),
-  )
-  return jobs.some(job => queuedSnapshots(state, job).length > 0)
+/** Returns the task for the backups of `volumes`, whose snapshots get the name `snapshot`. */
+export function newBackups(
+  volumes: readonly Pick<VolumeRecord, 'name'>[],
+  snapshot: string,
+  { target, is_full, limit, ...starter }: BackupRequest,
+  group_size = volumes.length,
+): NewBackups {
+  const { name } = volumes[0]!
+  const id = newTaskId(`backup-${name}@${target}`)
+  const title = `the backup of ${name}${volumes.length > 1 ? ' and its group' : ''} to ${target}`
+  const writes: NewBackups['writes'] = (state, snapshots) => {
+    const pending = snapshots.map(({ volume, identity, phase }) => ({ volume, identity, phase }))
+    const data = { target, snapshot, group_size, is_full, limit, pending }
+    return [
+      startTask(state, { id, kind: 'backup', title, data, ...starter }),
+      // Snapshots that the cluster has aborted are begun again, and their task may have ended meanwhile.
+      ...(taskOutcomes.get(state, id) ? [taskOutcomes.write(state, id, undefined)] : []),
+    ]
+  }
+  return { task: id, snapshot, writes }
 }
