@@ -6,6 +6,7 @@ import type { Clock } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import type { PeerReport } from '../common/peer-report.ts'
 import type { Hello, TaskProgress } from '../data/protocol.ts'
+import type { PeerRecord } from '../data/state.ts'
 import type { Presence } from '../gossip/membership/failure-detector.ts'
 import { PeerReports } from '../services/cluster/peer-reports.ts'
 import type { Digest } from './gossip/port.ts'
@@ -100,9 +101,15 @@ export class PeerState {
     this.#digests.set(peer, digest)
   }
 
-  /** Returns the version of another peer's data process, or null if it has not reported one. */
-  versionOf(peer: number): string | null {
-    return this.#digests.get(peer)?.data_version || null
+  /**
+   * Returns the version of a peer's data process, or null if it is unknown. A peer that has announced its
+   * shutdown may return with another release, so its last version counts only while it is down.
+   */
+  versionOf({ id, state }: PeerRecord): string | null {
+    if (id === this.#peerId) return this.dataVersion
+    const digest = this.#digests.get(id)
+    if (digest?.state === 'leaving' && state !== 'down') return null
+    return digest?.data_version || null
   }
 
   /** Drops the digests of peers that are no longer members. */

@@ -465,7 +465,7 @@ function peerService(init: ServicesInit): Peers {
   return new Peers(cluster, {
     assessRemoval: (state, disks, there) => assessRemoval(state, disks, there, maxReplicasWithout),
     presenceOf: id => peer.presenceOf(id),
-    versionOf: id => (id === peer.peerId ? peer.dataVersion : peer.versionOf(id)),
+    versionOf: record => peer.versionOf(record),
     seen: () => readObservations(init),
   })
 }

@@ -281,4 +281,27 @@ lifecycle('a forced removal fences a restricted client, and leaves it no grant',
   assert.equal([peers[3]!.state, peers[3]!.grants, volumes[0]!.attachments], ['out', [], []])
 })
 
+lifecycle('a peer that has restarted is not listed with its version from before', async () => {
+  const { api, peer, mutate, close } = await startApi(data => {
+    Object.assign(data, { state: threePeers(), selfId: 1 })
+  })
+  const report = (state: 'up' | 'leaving', version: string) =>
+    peer.recordDigest(2, {
+      ...{ kind: 'digest', state, sent_at_ms: 1, map_epoch: 1, load_percent: 1 },
+      ...{ control_version: version, data_version: version, disks: [], scrubs: [] },
+    })
+  const versionWhile = async (state: 'in' | 'down') => {
+    await mutate(now => Object.assign(now.peers[1]!, { state }))
+    return (await api.call('peer.list'))[1]!.version
+  }
+  try {
+    report('leaving', '2.0.0')
+    assert.equal([await versionWhile('down'), await versionWhile('in')], ['2.0.0', null])
+    report('up', '3.0.0')
+    assert.is(await versionWhile('in'), '3.0.0')
+  } finally {
+    await close()
+  }
+})
+
 lifecycle.run()

@@ -53,7 +53,7 @@ const lostStemMax = 36
 export interface PeersInit {
   assessRemoval: RemovalAssessor
   presenceOf: PresenceOf
-  versionOf: (peer: number) => string | null
+  versionOf: (peer: PeerRecord) => string | null
   seen: () => Promise<Observations>
 }
 
@@ -82,7 +82,7 @@ export class Peers {
     const { presenceOf, versionOf } = this.#init
     return state.peers.map(one => ({
       ...peerView(state, one, presenceOf(one.id), held, nowMs),
-      version: versionOf(one.id),
+      version: versionOf(one),
     }))
   }
 
@@ -223,7 +223,7 @@ export class Peers {
   async #view(state: ClusterState, peer: PeerRecord): Promise<PeerView> {
     const nowMs = await this.#cluster.nowMs()
     const view = peerView(state, peer, this.#init.presenceOf(peer.id), countReplicas(state), nowMs)
-    return { ...view, version: this.#init.versionOf(peer.id) }
+    return { ...view, version: this.#init.versionOf(peer) }
   }
 }
 
