@@ -22,6 +22,7 @@ import { activations } from '../../state/documents/activations.ts'
 import { volumeWithId } from '../../state/lookups.ts'
 import { SettingStore } from '../../state/setting-store.ts'
 import { volumeSpaceLimits } from '../cluster/capacity/space-limits.ts'
+import { isAwaitingReplicas } from '../cluster/policies/min-in-sync.ts'
 import { policyStore } from '../cluster/policies/settings.ts'
 import { checkSharing } from './sharing.ts'
 
@@ -167,10 +168,13 @@ export interface VolumeCreation {
   completion?: (id: number) => Command[]
 }
 
+/** How long the first volume of a policy waits for its new replicas. They are empty, and take seconds. */
+const firstReplicasMs = 30_000
+
 /**
  * Creates volumes with their settings, all or none, and returns them with their state. The stores can
  * reserve space only for a volume that exists, so a thick one is created with a plan, by
- * which `isAwaitingSpace` recognizes it.
+ * which `isAwaitingSpace` recognizes it. The first volume of a policy waits until it could write.
  * @throws ShoalError `no_space` if a thick volume does not fit, and whatever `decide` throws.
  */
 export async function createVolumes(
@@ -178,11 +182,23 @@ export async function createVolumes(
   decide: Decide<VolumeCreation>,
   discard = (id: number): Promise<unknown> => discardUnused(cluster, id),
 ): Promise<{ state: ClusterState; volumes: VolumeRecord[] }> {
-  let { state, ids, isThick } = await cluster.change(async state => {
-    const creation = await decide(state)
-    const isThick = creation.settings.thick
-    const reply = ({ state, applied }: Commit) => ({ state, ids: createdIds(applied), isThick })
-    return { writes: creationWrites(state, creation), reply }
+  const create = (mayWait: boolean) =>
+    cluster.change(async state => {
+      const creation = await decide(state)
+      if (mayWait && isAwaitingReplicas(state, creation.policy))
+        throw new ShoalError('unavailable', 'the policy is still gaining its replicas', {
+          data: { growing_policy: creation.policy },
+        })
+      const isThick = creation.settings.thick
+      const reply = ({ state, applied }: Commit) => ({ state, ids: createdIds(applied), isThick })
+      return { writes: creationWrites(state, creation), reply }
+    })
+  let { state, ids, isThick } = await create(true).catch(async thrown => {
+    const policy = thrown instanceof ShoalError ? thrown.data?.growing_policy : undefined
+    if (typeof policy !== 'number') throw thrown
+    const isWritable = async () => !isAwaitingReplicas(await cluster.state(), policy) || undefined
+    await cluster.until(firstReplicasMs, isWritable)
+    return create(false)
   })
   try {
     for (const id of isThick ? ids : [])

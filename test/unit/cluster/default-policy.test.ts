@@ -117,4 +117,27 @@ test("the first volume creates it, and the operator's choice overrides it", asyn
   }
 })
 
+test('the first volume is not created while its writes would wait for the new replicas', async () => {
+  const state = threePeers()
+  state.policies[0]!.pgs = [0, 1, 2, 3].map(index => makePg(index, [1, 2, 3], [1]))
+  const { services, cluster, mutate, close } = await startApi(data => {
+    Object.assign(data, { state, selfId: 1 })
+  })
+  const waiting = Promise.withResolvers<string>()
+  const until = cluster.until.bind(cluster)
+  cluster.until = (limitMs, probe) => {
+    waiting.resolve('waits')
+    return until(limitMs, probe)
+  }
+  try {
+    const wanted = { name: 'db', size: 2 ** 20, policy: null, block_size: 512 } as const
+    const created = services.volumes.create(wanted).then(volume => volume.state)
+    assert.is(await Promise.race([created, waiting.promise]), 'waits')
+    await mutate(now => Object.assign(now.policies[0]!, { pgs: threePeers().policies[0]!.pgs }))
+    assert.is(await created, 'ok')
+  } finally {
+    await close()
+  }
+})
+
 test.run()

@@ -17,10 +17,11 @@ import { makeRoomAdvice } from '../capacity/health.ts'
 import type { HealthContext } from '../health-source.ts'
 import { reachAdvice } from '../liveness.ts'
 import { maxReplicasWithout } from '../placement-input.ts'
+import { isUnusedAndGrowing } from '../policies/min-in-sync.ts'
 import { shrinkAdvice } from '../policies/redundancy-findings.ts'
 import { resumeRebuildAdvice } from '../tasks/health.ts'
 import { rebuildId } from '../tasks/movement.ts'
-import { type Availability, availabilityOf, volumesOf, volumesText } from '../views.ts'
+import { type Availability, availabilityOf, volumesText } from '../views.ts'
 import { lostWritesFinding } from './lost-writes.ts'
 import { checkOwnNetwork } from './offline-advice.ts'
 import { recoveringFinding } from './shard-findings.ts'
@@ -57,19 +58,6 @@ export function policyFindings(view: HealthContext): Finding[] {
     if (availability.state === 'empty') return [emptyFinding(state, policy)]
     return []
   })
-}
-
-/**
- * Returns whether a policy without volumes is blocked only because it is gaining replicas, as after
- * a join. That blocks no client.
- */
-function isUnusedAndGrowing(
-  state: ClusterState,
-  policy: PolicyRecord,
-  availability: Availability,
-): boolean {
-  if (availability.state !== 'blocked' || availability.unreadable > 0) return false
-  return volumesOf(state, policy.id).length === 0 && downDisks(state).size === 0
 }
 
 function blockedFinding(

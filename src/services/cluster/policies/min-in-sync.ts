@@ -12,7 +12,8 @@ import {
   type Redundancy,
   width,
 } from '../../../data/state.ts'
-import { availabilityOf, volumesOf } from '../views.ts'
+import { maxReplicasWithout } from '../placement-input.ts'
+import { type Availability, availabilityOf, volumesOf } from '../views.ts'
 
 /**
  * Returns `minInSync`.
@@ -94,6 +95,27 @@ export function highestWithSpare(
   let count = wanted
   while (count > policy.min_in_sync && lowersMargin(count)) count--
   return count
+}
+
+/**
+ * Returns whether a policy without volumes is blocked only because it is gaining replicas, as after
+ * a join. That blocks no client.
+ */
+export function isUnusedAndGrowing(
+  state: ClusterState,
+  policy: PolicyRecord,
+  availability: Availability,
+): boolean {
+  if (availability.state !== 'blocked' || availability.unreadable > 0) return false
+  return volumesOf(state, policy.id).length === 0 && downDisks(state).size === 0
+}
+
+/** Returns whether the writes of a policy's first volume would have to wait for its new replicas. */
+export function isAwaitingReplicas(state: ClusterState, id: number): boolean {
+  const policy = state.policies.find(one => one.id === id)
+  const none = new Set<number>()
+  if (!policy || !isUnusedAndGrowing(state, policy, availabilityOf(policy, none))) return false
+  return maxReplicasWithout(state, none)(policy) >= policy.min_in_sync
 }
 
 /** Returns the IDs of the disks of each peer, and of each zone. */
