@@ -138,6 +138,7 @@ const projectSubjects: Partial<Record<EndpointName | typeof eventStreamOperation
   'history.list': none,
   // An import from a pipe compares the volume by its digest.
   'snapshot.digest': inPath,
+  'export.move': ({ body }) => body.volumes ?? [],
   'transfer.send': inBody,
   'transfer.receive': inBody,
   'transfer.import': inBody,

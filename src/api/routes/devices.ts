@@ -142,7 +142,7 @@ export const deviceRoutes = {
         skipped: Type.Array(Type.Object({ volume: Type.String(), reason: Type.String() })),
       }),
     },
-    ({ services, body }) => services.exports.move(body),
+    ({ services, caller, body }) => services.exports.move({ ...body, prefix: caller.prefix }),
   ),
   'export.delete': define(
     {

@@ -28,6 +28,8 @@ export interface MoveRequest {
    * whose export is not transient.
    */
   volumes?: string[] | undefined
+  /** Limits that default to the volumes whose names begin with this, as a scoped token must be. */
+  prefix?: string | null
   takeover?: boolean | undefined
   dry_run?: boolean | undefined
 }
@@ -62,7 +64,8 @@ export function planMove(state: ClusterState, request: MoveRequest, to: Destinat
   const named =
     request.volumes && [...new Set(request.volumes)].map(name => findVolume(state, name))
   const plan: MovePlan = { volumes: [], skipped: [], commands: [] }
-  for (const volume of named ?? attachedOn(state, source.id)) {
+  const isSelected = ({ name }: VolumeRecord) => name.startsWith(request.prefix ?? '')
+  for (const volume of named ?? attachedOn(state, source.id).filter(isSelected)) {
     const records = exports.get(volume.id) ?? []
     const hasMoved = !attachmentOn(volume, source.id) && records.some(one => one.peer === to.id)
     const reason = hasMoved

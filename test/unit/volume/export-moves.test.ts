@@ -4,6 +4,7 @@ import * as assert from 'uvu/assert'
 import type { ClusterState, VolumeRecord } from '../../../src/data/state.ts'
 import { planMove } from '../../../src/services/volume/export-moves.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { createVolume, startTenants } from '../../helpers/fixtures/tenant-fixture.ts'
 
 const test = suite('export moves')
 const held = {
@@ -50,6 +51,30 @@ test('a volume that is shared for a gateway or a migration stays for that reason
   const state = exporting({ shared: true })
   const targets = [{ volume: 1 }] as ClusterState['iscsi']['targets']
   assert.match(outcome({ ...state, iscsi: { ...state.iscsi, targets } }), 'iSCSI')
+})
+
+test("a project's token moves its own exports, and learns of no others", async () => {
+  const { api, lab, cluster, close } = await startTenants()
+  try {
+    for (const name of ['lab-vm', 'lab-disk', 'shop-vm', 'shop-disk']) {
+      const place = { volume: (await createVolume(api, name)).id, peer: 2 }
+      const endpoint = { type: 'nbd_unix', path: `/run/nbd.d/${name}.sock` } as const
+      await cluster.change(
+        name.endsWith('vm')
+          ? { type: 'create_export', ...place, endpoint, owner: { type: 'operator' } }
+          : { type: 'attach', ...place, via: 'ublk', read_only: false, queues: 1, takeover: null },
+      )
+    }
+    const { exports, skipped } = await lab.call('export.move', {
+      body: { from: 'p2', dry_run: true },
+    })
+    assert.equal(
+      [exports, skipped].map(rows => rows.map(one => one.volume)),
+      [['lab-vm'], ['lab-disk']],
+    )
+  } finally {
+    await close()
+  }
 })
 
 test.run()
