@@ -2,6 +2,9 @@
 // console then ask before they resize it. The API does not, because drivers overcommit on purpose.
 import { formatSize } from './units.ts'
 
+/** The ratio of the space that a thick volume reserves to its size. The excess is for its index. */
+export const reservedRatio = 1.03
+
 /** The bytes of a policy, without redundancy. They are null if its disks have not reported them. */
 export interface PolicySpace {
   name: string

@@ -13,7 +13,7 @@ import type { Command } from '../../../src/data/command.ts'
 import type { ClusterState, PgRecord } from '../../../src/data/state.ts'
 import { movementBudget } from '../../../src/services/cluster/capacity/movement-budget.ts'
 import { Movement } from '../../../src/services/cluster/tasks/movement.ts'
-import { addDisk, addPeer } from '../../helpers/fixtures/cluster-fixture.ts'
+import { addDisk, addPeer, makeVolume } from '../../helpers/fixtures/cluster-fixture.ts'
 import { decide, limits } from '../../helpers/fixtures/reconcile-fixture.ts'
 import { capacityBytes, filledTo, placedCluster } from '../../helpers/fixtures/space-fixture.ts'
 import { statusOf } from '../../helpers/fixtures/status-fixture.ts'
@@ -168,6 +168,18 @@ space('status says that a rebuild does not fit, and does not advise to wait', as
   const reason = (code: string) => reasons.find(one => one.code === code)!
   assert.match(reason('movement_no_space').message, /\d+ replicas .* disks 1, 2 beyond 90 %$/)
   assert.match(reason('degraded').next, 'add disks')
+})
+
+space('a rebuild counts the whole reservation of a thick volume beside empty thin ones', () => {
+  const state = placedCluster(3, 2)
+  const thick = { ...state.volumes[0]!, size_bytes: capacityBytes, is_thick: true }
+  state.policies.push({ ...structuredClone(state.policies[0]!), id: 2, name: 'thin' })
+  state.volumes = [thick, { ...makeVolume(2, 'empty', 2), size_bytes: 2 ** 40, pg_count: 64 }]
+  // Each disk reserves two thirds of the volume, and has no room for the last third.
+  const { room, bytesOf } = movementBudget(state, filledTo(0.69, 0.69, 0.69))
+  assert.ok(bytesOf(1) >= capacityBytes / 64, `a replica has ${bytesOf(1)} bytes`)
+  assert.ok(room.get(1)! < (64 / 3) * bytesOf(1))
+  assert.ok(bytesOf(2) < bytesOf(1) / 50)
 })
 
 space('a disk that is almost full still catches up', async () => {

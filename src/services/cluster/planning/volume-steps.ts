@@ -1,6 +1,7 @@
 // Computes how the volumes that a cluster file creates, grows or moves change the amount of data in each
 // policy. `PlacementService` adds that to the forecast of `shoal apply`.
 import { defaults } from '../../../common/defaults.ts'
+import { reservedRatio } from '../../../common/pool-size.ts'
 import { type ClusterState, conversionOf } from '../../../data/state.ts'
 import { addTo } from '../capacity/replica-sizes.ts'
 import type { Used } from '../capacity/used-space.ts'
@@ -26,9 +27,6 @@ export interface DataChange {
 
 /** The `DataChange` of a plan that changes no volume. */
 export const noDataChange: DataChange = { added: new Map(), freed: new Map(), copied: new Map() }
-
-/** The ratio of the space that a thick volume reserves to its size. The excess is for its index. */
-const reservedRatio = 1.03
 
 /**
  * Returns what `steps` do to the policies of `state`. `usage` is keyed by volume ID; a volume without an
