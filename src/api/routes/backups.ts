@@ -129,6 +129,7 @@ const BackupSchema = Model('Backup', {
   taken_at: Nullable(Type.String()),
   size: Nullable(Type.Integer({ description: 'bytes of the volume' })),
   stored: Nullable(Type.Integer({ description: 'bytes in the target' })),
+  data: Nullable(Type.Integer({ description: 'bytes of its data before compression' })),
   identity: Nullable(Type.String()),
   cluster: Nullable(Type.String({ description: 'the name of the cluster that has written it' })),
   cluster_id: Type.String({ description: "the first 8 digits of that cluster's ID" }),

@@ -8,10 +8,10 @@ import { type Labels, matchesLabels } from '../../common/labels.ts'
 import { mutant } from '../../common/mutants.ts'
 import type { Table } from './fields.ts'
 import { type Inventory, nameOf, parseFile } from './file.ts'
-import { isSingle, type Kind } from './kind.ts'
+import { isSingle, type Kind, type PlacementStep } from './kind.ts'
 import { tieBreaker } from './kinds/cluster.ts'
 import { kinds } from './kinds/index.ts'
-import { Planner, readInventory } from './plan.ts'
+import { type Change, Planner, readInventory } from './plan.ts'
 
 /**
  * The outcome of recreating one object of a saved configuration. `why` explains one that was
@@ -28,6 +28,8 @@ export interface Rebuilt {
 export interface VolumeEntry {
   policy?: string
   encrypt?: boolean
+  compress?: boolean
+  thick?: boolean
   labels?: Labels
 }
 
@@ -66,6 +68,8 @@ const projectKind = kinds.find(kind => kind.section === 'project')!
  * configuration.
  */
 export class Rebuild {
+  /** The policies that a dry run would create, for a forecast. */
+  readonly plannedPolicies: PlacementStep[] = []
   readonly #api: ApiClient
   readonly #saved: Inventory = new Map(kinds.map(kind => [kind, []]))
   readonly #unreadable: Rebuilt[] = []
@@ -231,7 +235,8 @@ export class Rebuild {
     try {
       const changes = await new Planner({ wanted, current: this.#current }, [], access).plan()
       const usual = async () => {
-        for (const change of changes) await (this.#isDryRun ? change.check?.() : change.run())
+        for (const change of changes)
+          await (this.#isDryRun ? this.#check(change, entry) : change.run())
       }
       const creator = this.#isDryRun ? undefined : this.#creators[kind.section]
       await (creator ? creator(entry, usual) : usual())
@@ -240,6 +245,14 @@ export class Rebuild {
     }
     if (!isSingle(kind)) this.#current.get(kind)!.push(entry)
     return { state: this.#isDryRun ? 'planned' : 'created', why: null }
+  }
+
+  /** Fails where the change would. The peers of the new cluster need not have the names of the lost ones. */
+  async #check({ action, check, placement }: Change, entry: Table): Promise<void> {
+    const peers = action === 'create' ? [entry.peer ?? entry.peers ?? []].flat() : []
+    for (const name of peers) await this.#api.call('peer.show', { params: { name: `${name}` } })
+    await check?.()
+    if (placement?.type === 'policy_create') this.plannedPolicies.push(placement)
   }
 }
 

@@ -19,6 +19,7 @@ import {
 } from '../../services/protection/backups/restore-choice.ts'
 import { labelChanges, visibleLabels } from '../apply/applied-labels.ts'
 import { Rebuild, type Rebuilt, type VolumeEntry } from '../apply/rebuild.ts'
+import { fitWarnings, type PlannedVolume } from './fit.ts'
 import { mirrorAdopter, mirrorWarnings, pausedAdoptions } from './mirrors.ts'
 import { catchUp, hasSucceeded, type RestoreOptions, rowOf, type VolumeRestore } from './volumes.ts'
 
@@ -49,7 +50,7 @@ export interface RebuildReport extends Pick<Saved, 'cluster' | 'saved_at' | 'sig
   /** The newest backup of each volume that had been deleted, and is not restored. */
   deleted: string[]
   objects: Rebuilt[]
-  /** Warnings about volumes whose mirror has, or may have, newer data than their backups. */
+  /** Warnings about volumes that do not fit, or whose mirror may have newer data than their backups. */
   warnings: string[]
   document: object
 }
@@ -62,6 +63,7 @@ export class ClusterRestore {
   readonly #api: ApiClient
   readonly #chosen: ReturnType<typeof chooseForCluster>
   readonly #deleted: string[]
+  readonly #backups: Backup[]
 
   private constructor(
     api: ApiClient,
@@ -73,6 +75,7 @@ export class ClusterRestore {
     this.source = source
     this.#api = api
     this.saved = saved
+    this.#backups = all
     this.#chosen = chooseForCluster(all, writer, saved.volumes)
     this.#deleted = backupsOfDeleted(all, writer, saved.volumes).map(one => one.name)
   }
@@ -98,6 +101,7 @@ export class ClusterRestore {
     const { restores } = await this.#api.call('backup.status')
     const entries = rebuild.volumes()
     const volumes: RebuiltVolume[] = []
+    const planned: PlannedVolume[] = []
     for (const { name } of this.saved.volumes) {
       const row = await this.#start(
         name,
@@ -105,11 +109,13 @@ export class ClusterRestore {
         { ...options, dry_run: true },
         entries.get(name),
       )
-      const policy = options.policy ?? entries.get(name)?.policy
+      const policy = options.policy ?? entries.get(name)?.policy ?? defaults.policyName
       const skipped = first.find(one => one.kind === 'policy' && one.name === policy && one.why)
       const lacksPolicy = row.state === 'planned' && skipped && policy !== defaults.policyName
       const error = `its policy ${policy} cannot be created; create it by hand, or add --policy`
       volumes.push(lacksPolicy ? { ...row, state: 'failed', error } : row)
+      if (row.state === 'planned' && !lacksPolicy)
+        planned.push({ ...entries.get(name), name, policy, backup: this.#chosen.get(name)!.backup })
     }
     const later = await rebuild.afterVolumes(this.#backOf(volumes), unsettledIn(volumes))
     return {
@@ -119,7 +125,10 @@ export class ClusterRestore {
       volumes,
       deleted: this.#deleted,
       objects: [...first, ...later],
-      warnings: mirrorWarnings(rebuild.mirrors(), this.saved.mirrors, this.#backupTimeOf),
+      warnings: [
+        ...(await fitWarnings(this.#api, planned, this.#backups, rebuild.plannedPolicies)),
+        ...mirrorWarnings(rebuild.mirrors(), this.saved.mirrors, this.#backupTimeOf),
+      ],
       document: JSON.parse(document),
     }
   }

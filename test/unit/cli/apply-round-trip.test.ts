@@ -11,6 +11,7 @@ import {
   readInventory,
 } from '../../../src/clients/apply/plan.ts'
 import { Rebuild } from '../../../src/clients/apply/rebuild.ts'
+import { ClusterRestore } from '../../../src/clients/restore/cluster.ts'
 import { type ApiFixture, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { createVolume, startTenants } from '../../helpers/fixtures/tenant-fixture.ts'
@@ -100,6 +101,62 @@ test('the dry run of a rebuild does not plan a policy that needs more servers', 
     (await rebuild.beforeVolumes()).map(one => one.state),
     ['planned', 'skipped'],
   )
+})
+
+test('the dry run of a rebuild skips what needs a peer that the new cluster lacks', async () => {
+  const saved = {
+    portal: ['p2', 'old'].map(peer => ({ peer, address: '10.0.0.2:3260' })),
+    volume: [{ name: 'db', size: '1GiB' }],
+    nbd_export: [{ volume: 'db', peer: 'old' }],
+    iscsi_export: [{ volume: 'db', peers: ['p2', 'old'] }],
+  }
+  const rebuild = new Rebuild((await start()).api, JSON.stringify(saved), {
+    isDryRun: true,
+    takesOver: true,
+  })
+  const rows = await rebuild.beforeVolumes()
+  rows.push(...(await rebuild.afterVolumes(new Set(['db']), [])))
+  assert.equal(
+    rows.map(one => one.why ?? one.state),
+    ['planned', ...Array(3).fill('peer old does not exist')],
+  )
+})
+
+test('the dry run of a rebuild warns of volumes that fit only one at a time', async () => {
+  const { api } = await start()
+  // The local disk reports 1 GiB of free space.
+  const bytes = 600 * 2 ** 20
+  const warningsFor = async (...volume: { name: string; policy: string }[]) => {
+    const volumes = volume.map(({ name }, at) => ({ name, id: at + 1, lineage: name }))
+    const backups = volumes.map(({ name, id, lineage }) => ({
+      ...{
+        name: `t/${name}@s`,
+        target: 't',
+        volume: name,
+        snapshot: 's',
+        chain: name,
+        sequence: 0,
+      },
+      ...{ state: 'ok', own: false, cluster_id: 'lost', volume_id: id, lineage, group_size: null },
+      ...{ taken_at: '2030-01-01T00:00:00Z', size: 2 * bytes, data: bytes, stored: 1 },
+    }))
+    const document = JSON.stringify({ policy: [{ name: 'new', replicas: 3 }], volume })
+    const target: Record<string, unknown> = {
+      'backup.list': backups,
+      'backup_target.configuration': { saved_at: '', document, volumes, present: [], mirrors: [] },
+      'backup.restore': {},
+    }
+    const call = async (name: string, input: never) =>
+      target[name] ?? api.call(name as 'peer.list', input)
+    const restore = await ClusterRestore.open({ call } as ApiClient, 't', null)
+    return (await restore.plan({ policy: null, encrypt: undefined, skip_damaged: false })).warnings
+  }
+  const [db, logs] = [
+    { name: 'db', policy: 'default' },
+    { name: 'logs', policy: 'new' },
+  ]
+  assert.equal(await warningsFor(logs), [])
+  assert.match((await warningsFor(db, logs)).join(), /policy default .*not all fit.*policy new /)
 })
 
 test('a rebuild skips the entries that it cannot read, and the tie-breaker', async () => {

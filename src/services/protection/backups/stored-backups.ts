@@ -70,6 +70,8 @@ export interface BackupView extends BackupId {
   taken_at: string | null
   size: number | null
   stored: number | null
+  /** The bytes of its data before compression. Release 1.0 did not record them. */
+  data: number | null
   identity: string | null
   /** The name of the cluster that has written it. */
   cluster: string | null
@@ -165,6 +167,7 @@ export class StoredBackups {
         taken_at: manifest?.taken_at ?? null,
         size: manifest?.size ?? null,
         stored: manifest?.stored_bytes ?? null,
+        data: manifest?.data_bytes ?? null,
         identity: manifest?.identity ?? null,
         cluster: manifest?.cluster ?? null,
         cluster_id: writerOf(id.chain),
