@@ -1,5 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { followFirstStart } from '../../cli/follow-service.ts'
 import { formatService } from '../../cli/format/shares.ts'
 import { accessFlags, listFlag } from '../../cli/parse/iscsi-flags.ts'
 import { probeFlag } from '../../cli/parse/share-flags.ts'
@@ -87,7 +88,11 @@ export default class ServiceCreate extends ShoalCommand {
       what: `service ${name}`,
       find: async () => (await api.call('service.list')).find(one => one.name === name),
       wanted,
-      create: () => api.call('service.create', { body: { ...wanted, ...rest } }),
+      create: () =>
+        api.call('service.create', { body: { ...wanted, ...rest } }).catch(thrown => {
+          if (!(thrown instanceof ShoalError && thrown.data?.is_starting)) throw thrown
+          return followFirstStart(api, name, text => this.note(text))
+        }),
     })
     this.print(flags.json, service, () => formatService(service))
     if (service.peers.length === 1)

@@ -24,6 +24,7 @@ import { SecretCopies } from '../volume/iscsi/host-secrets.ts'
 import { NvmeServer } from './servers/nvme-server.ts'
 import type { Server } from './servers/server.ts'
 import { Domain } from './workloads/domain.ts'
+import { coverCommands } from './workloads/mount-points.ts'
 import { NbdHost } from './workloads/nbd-host.ts'
 import type { Program } from './workloads/program.ts'
 import { ProgramHost } from './workloads/program-host.ts'
@@ -172,7 +173,8 @@ export class LocalServices {
   #program(service: LocalService & { kind: 'workload' }, runDir: string): Program {
     const { spec } = service
     if (spec.kind === 'domain') return new Domain(spec.target)
-    const gate = new UnitGate(spec.name, runDir, `${this.#tag} ${JSON.stringify(service)}`)
+    const note = `${this.#tag} ${JSON.stringify(service)}`
+    const gate = new UnitGate(spec.name, runDir, note, coverCommands(spec, runDir))
     return new UnitSet(targetsOf(spec), gate, this.#init.clock)
   }
 

@@ -1,12 +1,17 @@
 // Gives a real systemd the units and the fstab entries that Shoal generates, with each form of name and path.
 // The file runs itself again in namespaces, with a user manager as in helpers/services/namespace-server.ts.
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { Fstab } from '../../../src/filesystems/fstab.ts'
+import {
+  coverCommands,
+  MountPoints,
+} from '../../../src/services/failover/workloads/mount-points.ts'
 import { showUnits, systemctl } from '../../../src/services/failover/workloads/systemd.ts'
 import { UnitGate } from '../../../src/services/failover/workloads/unit-gate.ts'
+import type { WorkloadSpec } from '../../../src/services/failover/workloads/workload-server.ts'
 import { before } from '../../helpers/before.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { installedProgram } from '../../helpers/debian.ts'
@@ -31,13 +36,14 @@ if (process.argv[2] !== 'isolated') {
 
 const test = suite('generated units')
 const unitDir = '/etc/systemd/user'
+const runDir = '/run/shoal/services/0a1b-w7'
 const service = '[Service]\nExecStart=/bin/sleep infinity\n'
 
 async function install(name: string, files: Record<string, string>, listed = Object.keys(files)) {
   for (const [file, text] of Object.entries(files)) writeFileSync(`${unitDir}/${file}`, text)
   await systemctl('daemon-reload')
   const note = JSON.stringify({ dir: '/srv/100% "ü"\n\\' })
-  const gate = new UnitGate(name, '/run/shoal/services/0a1b-w7', note)
+  const gate = new UnitGate(name, runDir, note, [])
   await gate.install(listed, await showUnits(listed))
   return gate
 }
@@ -79,6 +85,33 @@ test('a gate that a later drop-in has reset is reported, unlike one that it exte
   await installWith('ExecCondition=/bin/true')
   const { message } = await failure(installWith('ExecCondition='), 'refused')
   assert.match(message, 'web.service, which could start on a standby')
+})
+
+test('the boot covers the mount points before the daemon starts, which can undo that', async () => {
+  const dir = '/run/data@1.x+'
+  const volumes = [null, '/run/missing', dir].map((dir, id) => ({ id, name: `v${id}`, dir }))
+  const spec = { volumes } as WorkloadSpec
+  await tool('install', '-d', '-o', '7', '-g', '8', '-m', '750', dir)
+  // A user manager has no such target of its own.
+  writeFileSync(`${unitDir}/sysinit.target`, '[Unit]\nDescription=Boot\n')
+  writeFileSync(`${unitDir}/early.service`, service)
+  await systemctl('daemon-reload')
+  const gate = new UnitGate('early', runDir, '', coverCommands(spec, runDir))
+  await gate.install(['early.service'], await showUnits(['early.service']))
+  const boot = async () => {
+    await systemctl('stop', 'sysinit.target', 'shoal-service-early-cover.service')
+    await systemctl('start', 'sysinit.target')
+  }
+  await boot()
+  writeFileSync(`${dir}/database`, '')
+  assert.is(await tool('stat', '-c', '%u %g %a', dir), '7 8 750\n')
+  await new MountPoints(spec, runDir).uncover()
+  assert.equal(readdirSync(dir), [])
+  await boot()
+  assert.equal(readdirSync(runDir), [], 'the daemon is in charge')
+  await gate.remove()
+  assert.not.match(await tool('find', `${unitDir}/`), 'shoal-service-early')
+  rmSync(runDir, { recursive: true })
 })
 
 test('systemd loads the entry in fstab for each form of path, and a skipped one is reported', async () => {

@@ -1,7 +1,8 @@
 // Tests how the other operations of a cluster treat a workload, against the real state machine.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import type { MirrorRecord } from '../../../src/data/state.ts'
+import { followFirstStart } from '../../../src/cli/follow-service.ts'
+import type { MirrorRecord, ServicePhase } from '../../../src/data/state.ts'
 import { DomainVolumes } from '../../../src/drivers/hypervisors/libvirt.ts'
 import { forgetUsers } from '../../../src/filesystems/device-users.ts'
 import { withMaintenance } from '../../../src/services/cluster/health/maintenance-findings.ts'
@@ -17,6 +18,7 @@ import {
 } from '../../../src/state/exports/workloads.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { until } from '../../helpers/until.ts'
 
 const test = suite('workloads and other operations')
 const reported = { epoch: 0, revision: 1, error: null, size_bytes: 0, sealing_key: '' }
@@ -203,6 +205,78 @@ test('a standby that is stopped during its maintenance sends no alert', async ()
     return withMaintenance(state, serviceFindings(state), seen)[0]!.planned === true
   }
   assert.equal([await isPlanned(2), await isPlanned(3)], [true, false])
+})
+
+/** Sends the report of a peer that has seen the present record. */
+async function report(peer: number, phase: ServicePhase, error: string | null = null) {
+  await fixture.cluster.change(state => {
+    const record = workloadsOf(state)[0]!
+    const { epoch, revision } = record
+    const fields = { ...reported, epoch, revision, peer, phase, error }
+    return [workloadWrite(state, record, withReport(record, fields))]
+  })
+}
+
+const setService = (body: object) =>
+  fixture.api.call('service.set', { params: { name: 'vm' }, body: body as never })
+
+const untilProbe = (probe: string | undefined) =>
+  until('the probe', async () => (await current()).settings.protocol.probe === probe)
+
+test('a new probe is tried before the same command moves the service', async () => {
+  await report(2, 'standby')
+  const refused = failure(setService({ probe: 'ping', serve_on: 'p2' }), 'refused')
+  await untilProbe('ping')
+  await report(1, 'starting', 'the probe ping fails')
+  assert.is((await current()).owner, 1)
+  await untilProbe(undefined)
+  await report(1, 'serving')
+  assert.is((await refused).why, 'the probe ping fails')
+})
+
+test('a probe that has passed is taken back if the rest of the command fails', async () => {
+  const refused = failure(setService({ probe: 'ping', serve_on: 'p3' }), 'conflict')
+  await untilProbe('ping')
+  await report(1, 'serving')
+  await refused
+  assert.is((await current()).settings.protocol.probe, undefined)
+})
+
+test('a new service is deleted if its peers fail one long after the other', async () => {
+  await fixture.cluster.change(state => [workloadWrite(state, workloadsOf(state)[0]!, undefined)])
+  const unused = { address: null, hosts: [], read_only_hosts: [], peers: ['p1', 'p2'] }
+  const body = {
+    name: 'pg',
+    kind: 'unit' as const,
+    target: 'pg.service',
+    volumes: ['db'],
+    ...unused,
+  }
+  const failed = failure(fixture.api.call('service.create', { body }), 'conflict')
+  await until('the service', async () => (await current()) !== undefined)
+  for (const peer of [1, 2]) await report(peer, 'standby')
+  await until('its settings', async () => (await current()).settings.is_enabled)
+  await write({ ...(await current()), failures: [{ peer: 1, error: 'it has timed out' }] })
+  await report(2, 'failed', 'it has timed out')
+  assert.is((await failed).message, 'service pg failed to start')
+  assert.is(await current(), undefined)
+})
+
+test('the command follows a slow first start to its end', async () => {
+  const follow = async (...rounds: string[]) => {
+    let isDeleted = false
+    const call = async (operation: string) => {
+      isDeleted ||= operation === 'service.delete'
+      const states = rounds.shift()?.split(' ') ?? []
+      const peers = states.map((state, at) => ({ name: `p${at}`, state, error: null }))
+      return { state: states.includes('serving') ? 'serving' : 'down', peers }
+    }
+    const followed = followFirstStart({ call } as never, 'pg', () => undefined, 0)
+    return [await followed.then(one => one.state, String), isDeleted].join()
+  }
+  const start = ['starting standby', 'failed starting', 'standby starting']
+  assert.is(await follow(...start, 'standby serving'), 'serving,false')
+  assert.match(await follow(...start, 'starting failed'), /failed to start,true$/)
 })
 
 test.run()

@@ -20,6 +20,7 @@ import { holdName } from '../../../state/exports/held-names.ts'
 import {
   allServices,
   candidateState,
+  failedStartOn,
   isAble,
   isServed,
   isWorkload,
@@ -300,6 +301,8 @@ export class Lifecycle {
       service.settings.candidates.every(({ peer }) => {
         const candidate = candidateState(state, service, peer)
         if (candidate === 'failed') return reportOf(service, peer)!.revision >= revision
+        // If a start takes long to fail, the first peer stands by again before the last one has failed.
+        if (isNew && failedStartOn(service, peer)) return true
         return candidate === 'unfit' || candidate === 'down'
       })
     const found = await this.#waitFor(
@@ -324,6 +327,7 @@ export class Lifecycle {
     throw new ShoalError('timeout', `${title} has the new settings, but is not served yet`, {
       why,
       next: `check shoal status, and: ${serviceCommand(state, service, 'show')}`,
+      data: { is_starting: true },
     })
   }
 

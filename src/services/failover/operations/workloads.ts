@@ -1,7 +1,7 @@
 // Implements the `shoal service` operations: it validates a request, and turns it into a workload.
 import { normalize } from 'node:path'
 import { systemClock } from '../../../common/clock.ts'
-import { ShoalError } from '../../../common/errors.ts'
+import { ShoalError, toShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
 import { systemRandom } from '../../../common/random.ts'
 import { writeCommands } from '../../../data/documents.ts'
@@ -139,8 +139,9 @@ export class Workloads {
       await this.#lifecycle.untilApplied(volume)
       return this.show(name)
     }
-    if (change.probe && keepsPlacement(change) && isServed(found.state, found.service))
-      await this.#tryProbe(found, change.probe)
+    const mayTry = change.enabled !== false && isServed(found.state, found.service)
+    const triedProbe = mayTry ? change.probe : null
+    if (triedProbe) await this.#tryProbe(found, triedProbe)
     const apply = () =>
       this.#lifecycle.change(found, change, noSessions, {
         candidate: peer => candidateOf(found.state, peer),
@@ -151,20 +152,29 @@ export class Workloads {
       is_enabled: settings.is_enabled,
       command: `shoal service set ${name}`,
     }
-    if (settings.protocol.kind !== 'nbd') await apply()
-    else await switchExport(this.#lifecycle.cluster, subject, change, apply)
+    try {
+      if (settings.protocol.kind !== 'nbd') await apply()
+      else await switchExport(this.#lifecycle.cluster, subject, change, apply)
+    } catch (thrown) {
+      // After a timeout, the other changes are in force too.
+      if (triedProbe && toShoalError(thrown).code !== 'timeout')
+        await this.#setProbe(volume, settings.protocol.probe ?? null)
+      throw thrown
+    }
     return this.show(name)
+  }
+
+  #setProbe(volume: number, probe: string | null): Promise<void> {
+    return this.#lifecycle.update<Workload>(volume, ({ service: { settings } }) => ({
+      ...settings,
+      protocol: withProbe(settings.protocol, probe),
+    }))
   }
 
   /** Sets a probe, and takes it back if its first attempt fails, before it causes a restart. */
   async #tryProbe({ service }: Found<Workload>, probe: string): Promise<void> {
     const { cluster } = this.#lifecycle
-    const setProbe = (wanted: string | null) =>
-      this.#lifecycle.update<Workload>(service.volume, ({ service: { settings } }) => ({
-        ...settings,
-        protocol: withProbe(settings.protocol, wanted),
-      }))
-    await setProbe(probe)
+    await this.#setProbe(service.volume, probe)
     const result = await cluster.until(probeTrialMs, async () => {
       const { service: now } = await this.#find(service.settings.protocol.name)
       const report = reportOf(now, now.owner)
@@ -172,7 +182,7 @@ export class Workloads {
       return report.phase === 'serving' || report.error !== null ? report : undefined
     })
     if (result?.phase === 'serving') return
-    await setProbe(service.settings.protocol.probe ?? null)
+    await this.#setProbe(service.volume, service.settings.protocol.probe ?? null)
     await this.#lifecycle.settle(service.volume).catch(() => undefined)
     throw new ShoalError('refused', `the probe ${probe} does not succeed, so it has not been set`, {
       why: result?.error ?? 'the serving peer has reported no result',

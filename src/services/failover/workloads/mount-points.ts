@@ -24,6 +24,20 @@ const exitMs = 2_000
 const exitPollMs = 20
 
 /**
+ * Returns the shell commands that do during a boot what `MountPoints.cover` does, one for each mount point.
+ * They need no program of Shoal, and no quotes, because a mount point has no special character.
+ */
+export function coverCommands({ volumes }: WorkloadSpec, runDir: string): string[] {
+  return volumes.flatMap(({ dir }, at) => {
+    if (dir === null) return []
+    const isBare = `[ "$(realpath -e ${dir})" = ${dir} ] && ! mountpoint -q ${dir}`
+    const mark = `mkdir -p ${runDir} && touch ${runDir}/covered-${at}`
+    const options = `$(stat -c nosuid,nodev,uid=%u,gid=%g,mode=%a ${dir})`
+    return `${isBare} || exit 0; ${mark} && mount -t tmpfs -o ${options} ${scratchSource} ${dir}`
+  })
+}
+
+/**
  * Mounts and unmounts the volumes of one workload. Its record may name any directory, so this
  * unmounts only what the marker files in `runDir` show that it has mounted, and what hides that.
  * The marker of a volume holds its device number.

@@ -70,7 +70,9 @@ export class PackageLocks {
       const stuck = holders.find(one => one.runsScripts && one.isOverdue)
       if (stuck) throw new ShoalError('refused', describeStuck(stuck))
       if (!isLocked || holders.some(one => !one.isOverdue))
-        throw new ShoalError('busy', 'it waits for its package manager to finish')
+        throw new ShoalError('busy', 'it waits for its package manager to finish', {
+          data: { is_changing_packages: true },
+        })
       await work()
     } finally {
       for (const file of files) closeSync(file)

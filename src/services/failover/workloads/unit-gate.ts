@@ -22,7 +22,7 @@ export function gateNotes(): string[] {
 
 /**
  * Keeps the units of one service from starting unless this peer serves it, through a systemd target
- * and a drop-in for each unit.
+ * and a drop-in for each unit. A further unit covers the mount points early in each boot.
  */
 export class UnitGate {
   /** The name of the generated target. */
@@ -31,6 +31,8 @@ export class UnitGate {
   readonly #dropIn: string
   readonly #runDir: string
   readonly #note: string
+  readonly #coverUnit: string
+  readonly #covers: readonly string[]
   /** Whether systemd has yet to read the files; undefined until `install` has found that out. */
   #needsReload: boolean | undefined
 
@@ -39,13 +41,16 @@ export class UnitGate {
    * @param name The name of the service, which must be valid for `install`.
    * @param runDir The directory with the files of the service's guard.
    * @param note One line, by which the daemon recognizes the service after a boot.
+   * @param covers The shell commands that cover the service's mount points.
    */
-  constructor(name: string, runDir: string, note: string) {
+  constructor(name: string, runDir: string, note: string, covers: readonly string[]) {
     this.target = `${prefix}${name}.target`
     this.#name = name
     this.#dropIn = `${prefix}${name}.conf`
     this.#runDir = runDir
     this.#note = note
+    this.#coverUnit = `${prefix}${name}-cover.service`
+    this.#covers = covers
   }
 
   /** Returns the other service to which a unit belongs, if any. */
@@ -66,6 +71,11 @@ export class UnitGate {
     const files = new Map([[join(unitDir, this.target), this.#targetText(listed)]])
     for (const unit of members)
       files.set(join(unitDir, `${unit.Id}.d`, this.#dropIn), this.#dropInText(unit, slices))
+    if (this.#covers.length > 0) {
+      const wish = `${header}[Unit]\nWants=${this.#coverUnit}\n`
+      files.set(join(unitDir, this.#coverUnit), this.#coverText())
+      files.set(join(unitDir, 'sysinit.target.d', this.#dropIn), wish)
+    }
     await this.#replaceFiles(files)
     await this.#requireLoaded(members.map(one => one.Id))
   }
@@ -102,6 +112,25 @@ export class UnitGate {
   }
 
   /**
+   * Returns the unit that covers the mount points before any ordinary unit can write there. Each later start
+   * of another unit pulls it in too, so it does nothing once the daemon has created the service's directory.
+   */
+  #coverText(): string {
+    const unit = [
+      `Description=Cover the mount points of the Shoal service ${this.#name}`,
+      'DefaultDependencies=no',
+      'After=local-fs.target',
+      'Before=sysinit.target systemd-tmpfiles-setup.service',
+      `ConditionPathExists=!${this.#runDir}`,
+    ]
+    const starts = this.#covers.map(
+      one => `ExecStart=-/bin/sh -c '${one.replace(/[$%]/g, '$&$&')}'`,
+    )
+    const service = ['Type=oneshot', 'RemainAfterExit=yes', ...starts]
+    return `${header}[Unit]\n${unit.join('\n')}\n\n[Service]\n${service.join('\n')}\n`
+  }
+
+  /**
    * Returns the drop-in that keeps a unit from starting unless this peer serves its service.
    * systemd 257 skips `ConditionPathExists` at an automatic restart, so a service needs
    * `ExecCondition`. At a shutdown, a service stops while Shoal still serves its volumes, and
@@ -130,7 +159,7 @@ export class UnitGate {
     }
     const dirs = (await readdir(unitDir)).filter(name => name.endsWith('.d'))
     const dropIns = dirs.map(dir => join(unitDir, dir, this.#dropIn))
-    for (const path of [...dropIns, join(unitDir, this.target)]) {
+    for (const path of [...dropIns, join(unitDir, this.#coverUnit), join(unitDir, this.target)]) {
       if (wanted.has(path) || !existsSync(path)) continue
       this.#needsReload = true
       await rm(path)

@@ -7,8 +7,9 @@ import { invariant } from '../../../common/invariant.ts'
 import type { Log } from '../../../common/log.ts'
 import { mutant } from '../../../common/mutants.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import { attachmentOn, type ClusterState, peerName } from '../../../data/state.ts'
-import { candidateState } from '../../../state/exports/services.ts'
+import { attachmentOn, type Candidate, type ClusterState, peerName } from '../../../data/state.ts'
+import { whyIsolated } from '../../../state/exports/client-networks.ts'
+import { candidateState, reportOf } from '../../../state/exports/services.ts'
 import {
   isShare,
   type Profile,
@@ -18,7 +19,7 @@ import {
   workloadWrite,
 } from '../../../state/exports/workloads.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
-import { fenceWaitMs, stopLimitMs } from '../plan.ts'
+import { fenceWaitMs, isLeaving, stopLimitMs } from '../plan.ts'
 import { describe } from '../runner.ts'
 import type { Server, ServiceContext } from '../servers/server.ts'
 import { FailureCount, type Observation, Supervisor } from '../supervisor.ts'
@@ -209,7 +210,7 @@ export class WorkloadServer implements Server {
     signal.throwIfAborted()
     if (this.offlineWork(context) !== null) this.#isSetUp = false
     const isFirst = !record.has_served && record.holder === null
-    if (!this.#isSetUp) await host.setUp(isFirst, context, signal)
+    if (!this.#isSetUp) await this.#setUp(isFirst, context, signal)
     this.#isSetUp = true
     if (isShare(record)) return
     const waitMs = startMs - clock.monotonicMs()
@@ -217,6 +218,24 @@ export class WorkloadServer implements Server {
       await new Promise<void>(end => clock.after(waitMs + 1, end))
     signal.throwIfAborted()
     await this.#claim()
+  }
+
+  /** Rule W8. A peer waits for its package manager only if no standby could start the workload instead. */
+  async #setUp(isFirst: boolean, context: ServiceContext, signal: AbortSignal): Promise<void> {
+    try {
+      await this.#init.host.setUp(isFirst, context, signal)
+    } catch (thrown) {
+      const { state, service } = context
+      const isFree = ({ peer }: Candidate) =>
+        peer !== service.owner &&
+        candidateState(state, service, peer) === 'standby' &&
+        reportOf(service, peer)!.error === null &&
+        whyIsolated(state, service, peer) === null &&
+        !isLeaving(state, peer, state.time_ms)
+      const isWaiting = toShoalError(thrown).data?.is_changing_packages === true
+      if (!isWaiting || !service.settings.candidates.some(isFree)) throw thrown
+      throw new ShoalError('refused', 'its package manager is at work, so another peer takes over')
+    }
   }
 
   /**
