@@ -8,7 +8,7 @@ import { resolveServer } from '../cli/server-address.ts'
 import { renderHtml } from '../clients/qualify/html.ts'
 import { type Fault, faults, type Report } from '../clients/qualify/report.ts'
 import { qualifyCluster } from '../clients/qualify/run.ts'
-import { removeScratch } from '../clients/qualify/scratch.ts'
+import { refuseLiveRun, removeScratch } from '../clients/qualify/scratch.ts'
 import { renderText } from '../clients/qualify/tables.ts'
 import { parsePositiveDuration } from '../common/duration.ts'
 import { ShoalError } from '../common/errors.ts'
@@ -70,7 +70,9 @@ export default class Qualify extends ShoalCommand {
   async run(): Promise<void> {
     const { flags } = await this.parse(Qualify)
     if (flags.clean) {
-      const removed = await removeScratch({ api: this.client(flags) })
+      const session = { api: this.client(flags) }
+      await refuseLiveRun(session)
+      const removed = await removeScratch(session)
       return this.print(flags.json, { removed }, () => `removed ${removed} scratch volumes`)
     }
     if (flags.html !== undefined) requireWritable(flags.html)

@@ -1,7 +1,7 @@
 // Climbs the ladder of `shoal qualify`: each drive, each link, a volume and its block device. All loads
 // take the real data path, on scratch volumes (docs/internals/qualify.md).
 
-import type { Reply } from '../../api/contract.ts'
+import type { Contract, Reply } from '../../api/contract.ts'
 import { poll } from '../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { loadsBetween } from '../../common/os/thread-times.ts'
@@ -21,6 +21,7 @@ import { createScratch, type Peer, type Session, scratchPolicy } from './scratch
 
 type Counters = Reply<'qualify.counters'>
 type Sample = Reply<'qualify.measure'>
+type LoadRequest = Contract['qualify.measure']['body']
 
 const allLoads = Object.keys(loads) as LoadName[]
 const linkLoads: LoadName[] = ['single_write', 'small_write', 'large_write']
@@ -32,6 +33,13 @@ const readyMs = 60_000
 /** How long the test waits for evicted replicas. It exceeds the longest backoff of a slow disk. */
 const resyncMsMax = 360_000
 const resyncPollMs = 1_000
+/**
+ * The longest that the requests of a load may queue at a slow part. The writes of other volumes wait behind
+ * them, and lose their replica there after 1.5 s.
+ */
+const queueMsMax = 500
+/** The duration of the trial that finds out how many large requests fit into that queue. */
+const trialMs = 100
 /**
  * The most peers among which every link is measured. A larger cluster tests only the links between
  * neighbours, which still covers every port.
@@ -84,6 +92,8 @@ export class Ladder {
   readonly #runtimeMs: number
   /** The number of extents that each load may fill with scratch data. */
   #extents = extentsMax
+  /** The number of large requests that the whole volume may have in flight. */
+  #volumeDepth: number = loads.large_write.depth
 
   constructor(session: Session, drives: (PeerDrive & { peer: number })[], runtimeMs: number) {
     this.#session = session
@@ -192,9 +202,12 @@ export class Ladder {
     const { peers, signal } = this.#session
     const involved = disks ? peers.filter(one => [rung.peer, rung.to].includes(one.id)) : peers
     const readCounters = () => Promise.all(involved.map(peer => peer.api.call('qualify.counters')))
+    const place = { volume, disks, extents: this.#extents }
+    const largeDepth = await this.#largeDepth(loader, place)
+    if (disks === null) this.#volumeDepth = largeDepth
     for (const load of names) {
       signal.throwIfAborted()
-      const body = { volume, disks, extents: this.#extents, ...loads[load], ms: this.#runtimeMs }
+      const body = { ...place, ...limited(load, largeDepth), ms: this.#runtimeMs }
       const before = await readCounters()
       const sample = await loader.api.call('qualify.measure', { body })
       const after = await readCounters()
@@ -211,6 +224,14 @@ export class Ladder {
       await this.#awaitResync(rung)
     }
     this.rungs.push(rung)
+  }
+
+  /** Returns how many large requests may be in flight, from the latency of single ones. */
+  async #largeDepth(loader: Peer, place: Pick<LoadRequest, 'volume' | 'disks' | 'extents'>) {
+    const ms = Math.min(trialMs, this.#runtimeMs)
+    const body = { ...place, ...loads.large_write, depth: 1, ms }
+    const { p50_us } = await loader.api.call('qualify.measure', { body })
+    return Math.max(1, Math.floor((1000 * queueMsMax) / Math.max(1, p50_us)))
   }
 
   /**
@@ -249,7 +270,7 @@ export class Ladder {
     const name = await createScratch(loader, 'bench', policy.name, size)
     for (const load of linkLoads) {
       signal.throwIfAborted()
-      const { block_size, depth } = loads[load]
+      const { block_size, depth } = limited(load, this.#volumeDepth)
       const seconds = Math.ceil(this.#runtimeMs / 1000)
       const body = { rw: 'randwrite', block_size, depth, seconds } as const
       const bench = () => loader.api.call('volume.bench', { params: { name }, body })
@@ -299,6 +320,13 @@ export class Ladder {
       return false
     }
   }
+}
+
+/** Returns a load, with at most `largeDepth` requests in flight if those are large. */
+function limited(name: LoadName, largeDepth: number) {
+  const load = loads[name]
+  const isLarge = load.block_size === loads.large_write.block_size
+  return { ...load, depth: isLarge ? Math.min(load.depth, largeDepth) : load.depth }
 }
 
 /**

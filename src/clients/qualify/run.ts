@@ -15,7 +15,14 @@ import {
   verificationRemarks,
 } from './remarks.ts'
 import { type Remark, type Report, resultOf } from './report.ts'
-import { claimScratch, listPeers, refuseOtherRun, removeScratch, type Session } from './scratch.ts'
+import {
+  claimScratch,
+  keepClaim,
+  listPeers,
+  refuseOtherRun,
+  removeScratch,
+  type Session,
+} from './scratch.ts'
 
 /**
  * The options of `shoal qualify`. If `drill` is set, that failure drill runs instead of the
@@ -66,6 +73,8 @@ export async function qualifyCluster(request: QualifyRequest): Promise<Report> {
   const anonymous = drives.map(({ node: _, ...drive }) => drive)
   const base = { peers, drives: anonymous, redundancy: policy.redundancy }
   await claimScratch(session)
+  const ended = new AbortController()
+  void keepClaim(session, ended.signal)
   try {
     if (drill && targets) {
       const result = await new DrillRun(session, drill, targets).run()
@@ -90,6 +99,7 @@ export async function qualifyCluster(request: QualifyRequest): Promise<Report> {
       const { message, why, next } = toShoalError(thrown)
       note(`warning: ${message}: ${why}; ${next}`)
     })
+    ended.abort()
   }
 }
 

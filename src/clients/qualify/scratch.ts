@@ -2,6 +2,7 @@
 // command finds and removes them, whatever became of this one.
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
+import { poll, sleep } from '../../common/clock.ts'
 import { outageCodes, ShoalError, toShoalError } from '../../common/errors.ts'
 import { isScratch, scratchLabel, scratchPrefix } from '../../common/labels.ts'
 import { retry } from '../../common/retry.ts'
@@ -12,6 +13,11 @@ import { retry } from '../../common/retry.ts'
  */
 export const scratchPolicy = 'shoal-qualify'
 const settleMs = 120_000
+/** The scratch volume that only one run can create. That run keeps changing its label. */
+const lockName = `${scratchPrefix}lock`
+const heartbeatMs = 5_000
+/** A run counts as dead after it has missed this many heartbeats. */
+const missedHeartbeatsMax = 3
 
 /** A member of the cluster, with a client whose calls it runs. */
 export interface Peer {
@@ -67,10 +73,41 @@ export async function claimScratch({
   api,
   policy,
 }: Pick<Session, 'api' | 'policy'>): Promise<void> {
-  const volume = { name: `${scratchPrefix}lock`, size: 2 ** 20, block_size: 4096 } as const
+  const volume = { name: lockName, size: 2 ** 20, block_size: 4096 } as const
   const body = { ...volume, policy: policy.name, labels: { [scratchLabel]: 'lock' } }
   await api.call('volume.create', { body }).catch(thrown => {
     throw toShoalError(thrown).code === 'exists' ? otherRunError() : thrown
+  })
+}
+
+/** Shows that the run which has claimed the scratch volumes is alive, until `signal` aborts. */
+export async function keepClaim(
+  { api }: Connected,
+  signal: AbortSignal,
+  intervalMs = heartbeatMs,
+): Promise<void> {
+  for (let beat = 1; !signal.aborted; beat++) {
+    await sleep(intervalMs, signal)
+    if (signal.aborted) return
+    const body = { labels: { [scratchLabel]: `lock-${beat}` } }
+    // A drill stops the cluster on purpose, and nothing can be removed meanwhile.
+    await api.call('volume.label', { params: { name: lockName }, body }).catch(() => undefined)
+  }
+}
+
+/**
+ * Checks that the scratch volumes belong to no live run. That takes a few heartbeats if one was killed.
+ * @throws ShoalError `busy`.
+ */
+export async function refuseLiveRun(session: Connected, intervalMs = heartbeatMs): Promise<void> {
+  const readBeat = async () =>
+    (await listVolumes(session)).scratch.find(one => one.name === lockName)?.labels[scratchLabel]
+  const first = await readBeat()
+  if (first === undefined) return
+  const hasChanged = async () => (await readBeat()) !== first || undefined
+  if (!(await poll(missedHeartbeatsMax * intervalMs, intervalMs / 5, hasChanged))) return
+  throw new ShoalError('busy', 'the scratch volumes belong to a run that is under way', {
+    next: 'wait for that run, or interrupt it; it removes them itself',
   })
 }
 

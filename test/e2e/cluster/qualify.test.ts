@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Report } from '../../../src/clients/qualify/report.ts'
-import { claimScratch } from '../../../src/clients/qualify/scratch.ts'
+import { claimScratch, keepClaim, refuseLiveRun } from '../../../src/clients/qualify/scratch.ts'
 import { scratchLabel } from '../../../src/common/labels.ts'
 import { before } from '../../helpers/before.ts'
 import { SharedCluster } from '../../helpers/cluster/shared-cluster.ts'
@@ -77,6 +77,16 @@ test('of two runs that start together, only one proceeds', async () => {
       error => error.code,
     )
   assert.equal((await Promise.all([claim(), claim()])).sort(), ['busy', 'first'])
+})
+
+test('the volumes of a run are cleaned up only once it has died', async () => {
+  const session = { api: cluster.api() }
+  const run = new AbortController()
+  const heartbeats = keepClaim(session, run.signal, 100)
+  const { stderr } = await cluster.shoal('p2', 'qualify', '--clean').finally(() => run.abort())
+  await heartbeats
+  assert.match(stderr, 'a run that is under way')
+  await refuseLiveRun(session, 10)
 })
 
 test.run()

@@ -123,6 +123,35 @@ test('the ladder writes nothing until every disk has reported its space', async 
   assert.is((await ladder.climb().catch(thrown => thrown)).code, 'no_space')
 })
 
+test('a slow link gets no more large requests than it carries in half a second', async () => {
+  const depths = new Map<string, number>()
+  const disks = [1, 2].map(id => ({ id, disk: id, peer: `p${id}`, available: 2 ** 40, extents: 1 }))
+  const replies: Record<string, unknown> = {
+    'capacity.show': { disks },
+    'volume.layout': { disks, extents: 2 },
+    'network.links': [],
+    'qualify.counters': { threads: [], drives: [] },
+  }
+  const peers = disks.map(({ id, peer: name }) => {
+    const call = async (
+      operation: string,
+      { body = {} }: { body?: Record<string, unknown> } = {},
+    ) => {
+      const isLocal = `${body.disks}` === `${id}`
+      const key = isLocal ? 'drive' : 'link'
+      if (body.block_size === 2 ** 20)
+        depths.set(key, Math.max(depths.get(key) ?? 0, Number(body.depth)))
+      const sample = { requests: 1, elapsed_us: 1, p50_us: isLocal ? 1_000 : 200_000 }
+      return replies[operation] ?? { state: 'ok', ...sample }
+    }
+    return { id, name, api: { call } }
+  })
+  const { signal } = new AbortController()
+  const session = { ...peers[0], peers, signal, note: String, policy: { blocks_per_extent: 1024 } }
+  await new Ladder(session as unknown as Session, [], 1).climb()
+  assert.equal(Object.fromEntries(depths), { drive: 8, link: 2 })
+})
+
 function remarksOn(changes: Partial<Report['drives'][number]>, single: Measurement): string {
   const kind = { model: '', is_rotational: false, is_zoned: false, has_log: false }
   const cache = { is_flushed: true, has_fua: false, cache: 'on' } as const
