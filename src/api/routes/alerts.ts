@@ -22,6 +22,7 @@ const NewTargetSchema = Model('NewAlertTarget', {
   from: OrNull(Name),
   to: Default(Type.Array(Name, { maxItems: 32 }), []),
   severity: Default(Type.Enum(['warn', 'error']), 'warn'),
+  replace: Type.Optional(Type.Boolean({ description: 'replace the target of this name' })),
 })
 
 const ByName = Type.Object({ name: Name })
@@ -75,7 +76,7 @@ export const alertRoutes = {
       body: NewTargetSchema,
       reply: AlertTargetSchema,
     },
-    ({ services, body }) => services.alerts.addTarget(body),
+    ({ services, body }) => services.alerts.addTarget(body, body.replace),
   ),
   'alert.compare_target': define(
     {

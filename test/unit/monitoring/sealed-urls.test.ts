@@ -68,4 +68,18 @@ test('a target that release 1.0 has stored in the clear keeps working, and is se
   assert.not.match(JSON.stringify(state), 'hunter')
 })
 
+test('a target is replaced in one commit, so that a failure cannot leave none', async () => {
+  const { api, data } = peers[0]!
+  const add = (webhook: string, replace: boolean) =>
+    api.call('alert.add_target', { body: { name: 'pager', ...target, webhook, replace } })
+  await add(url, false)
+  const urls = sealedUrls.all(state).size
+  await failure(add('https://new.example/hook', false), 'exists')
+  const earlier = data.calls.length
+  assert.is((await add('https://new.example/hook', true)).destination, 'https://new.example')
+  const requests = data.calls.slice(earlier).map(one => JSON.stringify(one.params))
+  assert.match(requests.find(one => one?.includes('remove_alert_target'))!, 'add_alert_target')
+  assert.is(sealedUrls.all(state).size, urls, 'the old URL is gone')
+})
+
 test.run()

@@ -26,7 +26,6 @@ export const alertTargets = defineKind({
     })),
   hasHiddenChange: async (wanted, current, context) => {
     if (wanted.url === undefined && wanted.url_file === undefined) return false
-    // This also validates the new target before the old one is removed.
     const body = requestOf({ ...current, ...wanted }, context)
     return !(await context.api.call('alert.compare_target', { body })).equal
   },
@@ -35,13 +34,8 @@ export const alertTargets = defineKind({
     return { run: () => context.api.call('alert.add_target', { body }) }
   },
   change: (current, changes, context) => {
-    const body = requestOf({ ...current, ...changes }, context)
-    return {
-      run: async () => {
-        await context.api.call('alert.remove_target', { params: { name: current.name } })
-        await context.api.call('alert.add_target', { body })
-      },
-    }
+    const body = { ...requestOf({ ...current, ...changes }, context), replace: true }
+    return { run: () => context.api.call('alert.add_target', { body }) }
   },
   remove: ({ name }, { api }) => ({
     run: () => api.call('alert.remove_target', { params: { name } }),

@@ -16,6 +16,10 @@ export default class AlertTargetAdd extends ShoalCommand {
   static override args = { name: Args.string({ required: true, description: 'target name' }) }
   static override flags = {
     ...ifAbsentFlag,
+    replace: Flags.boolean({
+      description: 'replace the target of this name',
+      exclusive: ['if-absent'],
+    }),
     webhook: Flags.string({
       description: 'http or https URL of a chat service, or of a program that receives JSON',
       helpValue: 'URL',
@@ -44,6 +48,7 @@ export default class AlertTargetAdd extends ShoalCommand {
       from: flags.from ?? null,
       to: flags.to?.split(',').map(address => address.trim()) ?? [],
       severity: flags.severity,
+      replace: flags.replace,
     }
     const api = this.client(flags)
     const what = `alert target ${args.name}`

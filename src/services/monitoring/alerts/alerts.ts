@@ -8,6 +8,7 @@ import { checkHealthCode } from '../../../common/health-codes.ts'
 import { checkName } from '../../../common/names.ts'
 import type { Random } from '../../../common/random.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
+import type { Command } from '../../../data/command.ts'
 import type {
   AlertChannel,
   AlertsRecord,
@@ -55,28 +56,32 @@ export class Alerts {
 
   /**
    * Adds a webhook or a mail server to which alerts are sent.
-   * @throws ShoalError `bad_request` for an invalid address; `exists` if the name is taken.
+   * @throws ShoalError `bad_request` for an invalid address; `exists` if the name is taken, unless
+   *   `replace` is set.
    */
-  async addTarget(wanted: NewAlertTarget): Promise<AlertTargetView> {
+  async addTarget(wanted: NewAlertTarget, replace = false): Promise<AlertTargetView> {
     const name = checkName('alert target', wanted.name)
     const channel = checkChannel(channelOf(wanted))
-    const refuseTaken = ({ alerts }: ClusterState) => {
-      if (alerts.targets.some(one => one.name === name)) {
-        throw new ShoalError('exists', `alert target ${name} already exists`, {
-          next: `choose another name, or remove it first: shoal alert target remove ${name}`,
-        })
-      }
+    const findReplaced = ({ alerts }: ClusterState) => {
+      const old = alerts.targets.find(one => one.name === name)
+      if (!old || replace) return old
+      throw new ShoalError('exists', `alert target ${name} already exists`, {
+        next: 'choose another name, or add --replace',
+      })
     }
-    refuseTaken(await this.#cluster.state())
+    findReplaced(await this.#cluster.state())
     const sealed = await this.#init.urls.seal(channel)
     const target = { name, channel: sealed, severity: wanted.severity, failure: null }
-    return this.#cluster.change(state => {
-      refuseTaken(state)
+    const { old, view } = await this.#cluster.change(state => {
+      const old = findReplaced(state)
+      const removal: Command[] = old ? [{ type: 'remove_alert_target', name }] : []
       return {
-        writes: { type: 'add_alert_target', target },
-        reply: after => targetView(after.state.alerts, target),
+        writes: [...removal, { type: 'add_alert_target', target }],
+        reply: after => ({ old, view: targetView(after.state.alerts, target) }),
       }
     })
+    if (old) await this.#init.urls.forget(old.channel)
+    return view
   }
 
   /**
@@ -129,7 +134,7 @@ export class Alerts {
       : ''
     throw new ShoalError('refused', `peer ${peer} cannot deliver to alert target ${name}`, {
       why: failure,
-      next: `${adviceOn(failure, channel)}; to correct the address, remove the target and add it again${hint}`,
+      next: `${adviceOn(failure, channel)}; to correct the address, add the target again with --replace${hint}`,
     })
   }
 

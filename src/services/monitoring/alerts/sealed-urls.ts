@@ -74,7 +74,7 @@ export class SealedUrls {
     if (url !== null) return { ...channel, url }
     throw new ShoalError('conflict', 'this peer has no copy of the sealed URL', {
       why: 'the voters and the oldest other peers receive one, from any running peer that has it',
-      next: 'retry with --peer VOTER; if all such peers are lost, remove the target and add it again',
+      next: 'retry with --peer VOTER; if all such peers are lost, add the target again with --replace',
     })
   }
 
