@@ -48,6 +48,21 @@ export function updateCommand(state: ClusterState, service: Service, settings: S
   return write(state, service, { ...changed, revision: revision + 1, failures })
 }
 
+/** Replaces the settings, and makes one of the present candidates the owner. Commit them together. */
+export function updateAndAssign(
+  state: ClusterState,
+  service: Service,
+  settings: Settings,
+  owner: number,
+): Command[] {
+  if (owner === service.owner) return [updateCommand(state, service, settings)]
+  if (isWorkload(service))
+    return [updateCommand(state, { ...service, owner, epoch: service.epoch + 1 }, settings)]
+  const commands = [assignCommand(state, service, owner), updateCommand(state, service, settings)]
+  // Removing the owner would raise the epoch that the assignment expects, and a disabled export takes none.
+  return service.settings.is_enabled ? commands : commands.reverse()
+}
+
 /** Ends the time for which the operator has suspended the supervision of a workload. */
 export function superviseCommand(state: ClusterState, workload: Workload): Command {
   const { unsupervised_until_ms, ...protocol } = workload.settings.protocol

@@ -6,7 +6,6 @@ import { sleep } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { parseHostPort } from '../../../common/host-port.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import type { Command } from '../../../data/command.ts'
 import {
   type Candidate,
   type ClusterState,
@@ -40,7 +39,7 @@ import { isShare } from '../../../state/exports/workloads.ts'
 import { isTrusted } from '../../../state/grants.ts'
 import { findVolume, volumeWithId } from '../../../state/lookups.ts'
 import { findPeer } from '../../cluster/membership/peers.ts'
-import { assignCommand, deleteCommand, updateCommand } from '../changes.ts'
+import { assignCommand, deleteCommand, updateAndAssign, updateCommand } from '../changes.ts'
 import { fenceWaitMs, isLeaving, stopLimitMs } from '../plan.ts'
 import { probeSource } from '../servers/file-server.ts'
 import { socketsOn } from '../sockets.ts'
@@ -163,8 +162,8 @@ export class Lifecycle {
   }
 
   /**
-   * Applies a change, and returns once the result is served. It is taken back if the move that it
-   * asks for fails.
+   * Applies a change, and returns once the result is served. Its move is part of the same commit. The
+   * change is taken back if the new owner fails to start.
    * @throws ShoalError `busy` if clients would be cut off; `conflict`; `unsupported`; `timeout`.
    */
   async change<S extends Service>(
@@ -197,7 +196,10 @@ export class Lifecycle {
           is_enabled,
           protocol: isSame ? protocol : adjust(current as Found<S>),
         }
-        return [updateCommand(current.state, current.service, applied), ...accept(current.state)]
+        const { state: now, service: old } = current
+        if (change.serve_on === null) return [updateCommand(now, old, applied), ...accept(now)]
+        const owner = requireStandby(current, change.serve_on, is_enabled)
+        return [...updateAndAssign(now, old, applied, owner), ...accept(now)]
       })
     const added = all.slice(service.settings.candidates.length)
     const peers = added.map(one => one.peer)
@@ -209,7 +211,7 @@ export class Lifecycle {
       })
     }
     if (change.serve_on === null) return (await this.settle(volume)) as Found<S>
-    const moved = await this.move(volume, change.serve_on).catch(async thrown => {
+    const moved = await this.#untilMoved(volume, change.serve_on).catch(async thrown => {
       // After a timeout, the service is still starting.
       if (!(thrown instanceof ShoalError && thrown.code === 'conflict')) throw thrown
       const candidates = before.candidates.filter(one => !peers.includes(one.peer))
@@ -234,7 +236,15 @@ export class Lifecycle {
    * @throws ShoalError `conflict` if that is no standby, or fails to start it; `timeout`.
    */
   async move(volume: number, peer: string): Promise<Found<Service>> {
-    await this.#revise(volume, now => this.#assignment(now, peer))
+    await this.#revise(volume, async found => {
+      const { state, service } = found
+      const owner = requireStandby(found, peer, service.settings.is_enabled)
+      return owner === service.owner ? [] : [assignCommand(state, service, owner)]
+    })
+    return this.#untilMoved(volume, peer)
+  }
+
+  async #untilMoved(volume: number, peer: string): Promise<Found<Service>> {
     const settled = await this.settle(volume)
     requireOwner(settled, peer)
     return settled
@@ -265,24 +275,6 @@ export class Lifecycle {
         next: `check shoal status, and: ${serviceCommand(state, service, 'show')}`,
       },
     )
-  }
-
-  async #assignment({ state, service }: Found<Service>, name: string): Promise<Command[]> {
-    const owner = findPeer(state, name).id
-    if (owner === service.owner) return []
-    const isReady =
-      service.settings.is_enabled && candidateState(state, service, owner) === 'standby'
-    if (!isReady) {
-      throw new ShoalError(
-        'conflict',
-        `${name} is not a standby of ${serviceTitle(state, service)}`,
-        {
-          why: reportOf(service, owner)?.error ?? null,
-          next: serviceCommand(state, service, 'show'),
-        },
-      )
-    }
-    return [assignCommand(state, service, owner)]
   }
 
   /** Waits until the current settings are served or, if they disable it, the volume is detached. */
@@ -492,6 +484,17 @@ function refuseAsOwner(
   const isCandidate = kept.some(one => one.peer === id)
   if (isEnabled && isCandidate && candidateState(state, service, id) !== 'down') return
   throw new ShoalError('conflict', `${name} is not a standby of ${serviceTitle(state, service)}`, {
+    next: serviceCommand(state, service, 'show'),
+  })
+}
+
+/** Returns the ID of the peer `name`. @throws ShoalError `conflict` unless it is the owner or a standby. */
+function requireStandby({ state, service }: Found<Service>, name: string, isEnabled: boolean) {
+  const { id } = findPeer(state, name)
+  const isReady = isEnabled && candidateState(state, service, id) === 'standby'
+  if (id === service.owner || isReady) return id
+  throw new ShoalError('conflict', `${name} is not a standby of ${serviceTitle(state, service)}`, {
+    why: reportOf(service, id)?.error ?? null,
     next: serviceCommand(state, service, 'show'),
   })
 }
