@@ -51,7 +51,8 @@ export type Addition =
       stores: number | undefined
     }
   | { type: 'disk_adopt'; disk: number }
-  | { type: 'disk_rebuild'; disks: number[] }
+  /** `size` is that of the blank drive in bytes, unless it is to be divided. */
+  | { type: 'disk_rebuild'; disks: number[]; size?: number }
 
 /** Dependencies of `DiskAdditions`. */
 export interface AdditionsInit {
@@ -110,7 +111,8 @@ export class DiskAdditions {
     if (existing) return { type: 'disk_adopt', disk: own.disk_id }
     refuseRemovedDisk(await this.#cluster.state(0), own)
     if (!(await this.#isBlank(own))) throw ownDiskError(own)
-    return this.#planRebuild([own])
+    const { size } = await this.#checks.probe(own.path)
+    return { ...(await this.#planRebuild([own])), size }
   }
 
   async #isBlank({ path }: LocalDisk): Promise<boolean> {
@@ -118,7 +120,7 @@ export class DiskAdditions {
     return probe?.found === null
   }
 
-  async #planRebuild(failed: readonly LocalDisk[]): Promise<Addition> {
+  async #planRebuild(failed: readonly LocalDisk[]): Promise<Addition & { type: 'disk_rebuild' }> {
     const disks = failed.map(one => one.disk_id)
     refuseLastReplicas(await this.#cluster.state(0), disks)
     return { type: 'disk_rebuild', disks }

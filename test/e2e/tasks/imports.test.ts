@@ -139,6 +139,17 @@ test('an uploaded image that names a file of the peer fails, and leaves nothing'
   assert.match(error!.message, /^upload-image refers to the file/)
 })
 
+test('a much smaller drive replaces a disk only after a confirmation', async () => {
+  const { size } = await site.api.call('disk.show', { params: { id: 1 } })
+  const plan = (size: number) => {
+    const body = { path: join(site.dir, 'new.disk'), size, dry_run: true }
+    return site.api.call('disk.replace', { params: { id: 1 }, body })
+  }
+  const { effects, confirmation } = await plan(size / 2)
+  assert.match(effects.join(), /shrink the pool, because the new drive has only \S+ instead of/)
+  assert.equal([confirmation, (await plan(size)).confirmation], ['1', null])
+})
+
 test('the replacement of a disk shows that the rebalance is paused', async () => {
   await site.api.call('task.pause', { params: { id: 'rebalance' } })
   const body = {

@@ -5,14 +5,18 @@ import { requireConfirmation } from '../../../common/confirmation.ts'
 import { isDriveLabel } from '../../../common/drive-labels.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { isLogLabel } from '../../../common/log-labels.ts'
+import { formatSize } from '../../../common/units.ts'
 import { requireUpgrade } from '../../../data/level.ts'
 import { availableDisks } from '../../../data/presence.ts'
-import { type ClusterState, peerName } from '../../../data/state.ts'
+import { type ClusterState, type DiskRecord, peerName } from '../../../data/state.ts'
 import { newTaskId, startTask, tasksOfKind } from '../../../state/documents/tasks.ts'
 import { countReplicas } from '../../../state/holdings.ts'
 import type { PlacementService } from '../planning/placement-service.ts'
 import { applyChange } from '../planning/topology-change.ts'
 import type { DiskReplacement, DiskTaskContext, Successor } from './disk-task.ts'
+
+/** A new disk with less than this share of the old one's size needs a confirmation. */
+const sizeShareMin = 0.9
 
 /** A request. `confirm` must repeat the `confirmation` of the plan, if that has one. */
 export interface NewDiskReplacement extends Successor {
@@ -93,8 +97,9 @@ export class DiskReplacements {
         : old.labels.filter(label => !isDriveLabel(label) && !isLogLabel(label)),
       known: state.disks.filter(one => one.peer === old.peer).map(one => one.id),
     }
-    const effects = [...effectsOf(data, self), ...forecast.risks.map(one => one.message)]
-    const isRisky = (has_failed && !isInPlace) || forecast.risks.length > 0
+    const risks = [...shrinkage(old, addition.size), ...forecast.risks.map(one => one.message)]
+    const effects = [...effectsOf(data, self), ...risks]
+    const isRisky = (has_failed && !isInPlace) || risks.length > 0
     const confirmation = successor.wipe ? successor.path : isRisky ? String(id) : null
     return { data, effects, confirmation, forecast }
   }
@@ -125,6 +130,13 @@ export class DiskReplacements {
       data: { task: running.id },
     })
   }
+}
+
+/** Returns the risk that the new drive of `size` bytes is the wrong one, or leaves the pool too small. */
+function shrinkage(old: DiskRecord, size = old.size_bytes): string[] {
+  if (size >= old.size_bytes * sizeShareMin) return []
+  const sizes = `${formatSize(size)} instead of ${formatSize(old.size_bytes)}`
+  return [`shrink the pool, because the new drive has only ${sizes}`]
 }
 
 function effectsOf({ old, successor, rebuilds, has_failed }: DiskReplacement, peer: string) {

@@ -50,7 +50,7 @@ export interface DiskTaskContext {
   selfId: () => number | null
   disks: {
     additions: {
-      plan: (wanted: Successor) => Promise<TopologyChange>
+      plan: (wanted: Successor) => Promise<TopologyChange & { size?: number }>
       add: (wanted: Successor) => Promise<{ id: number }>
     }
     checkRemoval: (id: number, options: Removal) => Promise<unknown>
