@@ -88,10 +88,11 @@ export default class Apply extends ShoalCommand {
       return this.print(flags.json, { changed: false, dry_run: false, changes }, () => '')
     await followTask(api, id, text => this.note(text)).catch(async thrown => {
       const { result } = await api.call('task.show', { params: { id } })
-      const { made = 0, total } = (result ?? {}) as { made?: number; total?: number }
+      const { made = 0, total, unfinished } = result ?? {}
       printMade(made)
       if (total)
         this.note(`${made} of ${total} changes were made; apply the file again to continue`)
+      if (unfinished) this.note(`it has stopped within the next one: ${unfinished}`)
       throw thrown
     })
     printMade(changes.length)

@@ -41,6 +41,7 @@ export const mutants = {
   TaskUnfenced: 'a step commits although its task has been cancelled or has moved',
   TaskStaysOnDeadPeer: 'no other peer continues the task of a peer that is down',
   TaskDeletesUploaded: 'a cancellation deletes the parts of a backup whose manifest is on its way',
+  TaskReleasesMember: 'a volume of a group can be used before the others are restored',
   LimitPerVolume: 'the limit of a schedule applies to each of its volumes',
   LimitPerPeer: 'the backups under one limit run on several peers, and each peer uses all of it',
   RebuildUnreported: 'the status omits a rebuild that has not ended',

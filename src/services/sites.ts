@@ -23,6 +23,7 @@ import { ClusterRestores } from './protection/backups/restoring/cluster-restores
 import { Restorer } from './protection/backups/restoring/restorer.ts'
 import { TestRestores } from './protection/backups/restoring/test-restores.ts'
 import { StoredBackups } from './protection/backups/stored-backups.ts'
+import { TargetRestores } from './protection/backups/target-restores.ts'
 import { Targets } from './protection/backups/targets/targets.ts'
 import { TargetUpkeep } from './protection/backups/targets/upkeep.ts'
 import { Verifier } from './protection/backups/verifier.ts'
@@ -64,6 +65,7 @@ export class SiteServices {
   readonly upkeep: TargetUpkeep
   readonly groupRollbacks: GroupRollbacks
   readonly groupRestores: GroupRestores
+  readonly targetRestores: TargetRestores
   readonly clusterRestores: ClusterRestores
   readonly schedules: NamedSchedules
   readonly obligations: Obligations
@@ -97,6 +99,7 @@ export class SiteServices {
       restores: this.restores,
       rollbacks: this.groupRollbacks,
     })
+    this.targetRestores = new TargetRestores(context, this.stored, this.restores)
     this.clusterRestores = new ClusterRestores(context)
     this.schedules = new NamedSchedules(context.cluster)
     this.obligations = new Obligations(context)

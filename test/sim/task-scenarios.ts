@@ -65,6 +65,24 @@ export const simulatedScenarios: Record<string, SimulatedScenario> = {
   },
   'restore of a group': restoreOfGroup(false),
   'restore of a group in place': restoreOfGroup(true),
+  'restore_all of a target': async site => {
+    const { stage, cluster, world } = site
+    await site.setUp(null)
+    await stage.createVolume(cluster, 'log', {})
+    const volumes = ['db', 'log']
+    for (const volume of volumes)
+      await stage.require(cluster, 'backup.create', { body: { ...job, volume } })
+    await world.settle()
+    const body = { target: 'vault', suffix: '-again' }
+    return {
+      start: () => stage.call(cluster, 'backup.restore_all', { body }),
+      check: ({ state }) =>
+        assert.equal(
+          [state, ...volumes.map(name => contentOf(site, `${name}-again`))],
+          ['done', ...volumes.map(name => contentOf(site, name))],
+        ),
+    }
+  },
   'add_peers to a share': async ({ stage, cluster }) => {
     const place = { address: '10.0.0.99/24', networks: ['10.0.0.0/24'], size: 512 * blockBytes }
     const share = { name: 'docs', protocol: 'nfs', peers: ['a1', 'a2'] } as const

@@ -152,6 +152,8 @@ const projectSubjects: Partial<Record<EndpointName | typeof eventStreamOperation
   'backup.create_group': ({ body }) => body.volumes,
   'backup.cancel': inBody,
   'backup.restore': ({ body }) => [body.volume, body.name],
+  // It chooses among the backups that the token may read, and a suffix keeps their names within its prefix.
+  'backup.restore_all': none,
   'backup.restore_group': inBody,
   'backup.roll_back_group': ({ body }) => body.members.flatMap(one => [one.volume, one.name]),
 }

@@ -159,6 +159,7 @@ export const endpoints = {
   'backup.test_restore': 'POST /v1/backups/test-restore',
   'backup.delete': 'POST /v1/backups/delete',
   'backup.roll_back_group': 'POST /v1/backups/group-rollback',
+  'backup.restore_all': 'POST /v1/backups/restore-all',
   'backup.restore_group': 'POST /v1/backups/group-restore',
   'backup.restore': 'POST /v1/backups/restore',
   'backup_export.create': 'POST /v1/backup-exports',

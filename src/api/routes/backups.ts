@@ -7,6 +7,7 @@ import { isSnapshotName } from '../../common/names.ts'
 import { requireRole } from '../../common/roles.ts'
 import type { RestoreGuard } from '../../services/protection/backups/group-restores.ts'
 import { keepReasons } from '../../services/protection/backups/history/retention.ts'
+import { VolumeRestoreSchema } from '../../services/protection/backups/restoring/schemas.ts'
 import { defaultVerification } from '../../services/protection/backups/targets/default-verification.ts'
 import {
   Ranges,
@@ -220,6 +221,22 @@ const RestoreSchema = Model('RestoreJob', {
   task: Type.Optional(TaskId),
   ...jobFields,
 })
+
+/** The fields of a request that restores several volumes. */
+const severalRestores = {
+  at_ms: Type.Optional(
+    Type.Integer({
+      minimum: 0,
+      description: 'take the newest of this time or earlier, in Unix ms',
+    }),
+  ),
+  cluster: OrNull(Type.String({ description: 'use only the backups of this cluster' })),
+  suffix: Default(Type.String({ maxLength: 63, description: 'is appended to each name' }), ''),
+  policy: OrNull(Name),
+  encrypt: Type.Optional(Type.Boolean()),
+  skip_damaged: Flag('restore what is left of damaged backups'),
+  with_settings: Type.Optional(Type.Boolean({ description: 'as for one volume' })),
+}
 
 const VerifyJobSchema = Model('VerificationJob', {
   target: Type.String(),
@@ -616,6 +633,20 @@ export const backupRoutes = {
       )
     },
   ),
+  'backup.restore_all': define(
+    {
+      endpoint: 'POST /v1/backups/restore-all',
+      role: 'operator',
+      needsVoter: 'no_witness',
+      summary: 'Start to restore the newest backup of each volume whose name is free, as a task',
+      body: Type.Object({ target: Name, ...severalRestores }),
+      reply: Type.Object({ task: TaskId, volumes: Type.Array(VolumeRestoreSchema) }),
+    },
+    ({ services, caller, body }) => {
+      if (body.with_settings) requireRole(caller, 'admin', 'restoring settings and schedules')
+      return services.sites.targetRestores.start({ ...body, prefix: caller.prefix })
+    },
+  ),
   'backup.restore_group': define(
     {
       endpoint: 'POST /v1/backups/group-restore',
@@ -624,24 +655,10 @@ export const backupRoutes = {
       summary: 'Start to restore all volumes that were backed up at one instant with this one',
       body: Type.Object({
         ...selector,
-        at_ms: Type.Optional(
-          Type.Integer({
-            minimum: 0,
-            description: 'take the newest of this time or earlier, in Unix ms',
-          }),
-        ),
-        cluster: OrNull(Type.String({ description: 'use only the backups of this cluster' })),
-        suffix: Default(
-          Type.String({ maxLength: 63, description: 'is appended to each name' }),
-          '',
-        ),
+        ...severalRestores,
         rollback: Type.Optional(
           Type.Boolean({ description: 'replace the content of the detached volumes, all or none' }),
         ),
-        policy: OrNull(Name),
-        encrypt: Type.Optional(Type.Boolean()),
-        skip_damaged: Flag('restore what is left of damaged backups'),
-        with_settings: Type.Optional(Type.Boolean({ description: 'as for one volume' })),
       }),
       reply: Type.Array(RestoreSchema),
     },

@@ -31,6 +31,9 @@ export function formatTask(task: Task, limits: Limits | null): string {
   ]
   if (task.error?.why) fields.push(['why', task.error.why])
   if (task.error?.hint) fields.push(['next', task.error.hint])
+  const { applied, unfinished } = task.result ?? {}
+  if (Array.isArray(applied)) fields.push(['applied', applied.join(', ') || 'nothing'])
+  if (unfinished) fields.push(['stopped within', String(unfinished)])
   if (task.ended_at) fields.push(['ended', task.ended_at])
   if (limits) fields.push(['limits', formatLimits(limits)])
   return renderFields(fields)

@@ -64,6 +64,11 @@ export async function planFile(api: Api, request: Request, isSecretNew: Access['
   return { changes, describe }
 }
 
+/** Says what a change does, without its values. */
+export function titleOfChange({ action, kind, name }: Change): string {
+  return `${action} ${titleOf(kind, name)}`
+}
+
 /** Makes one change. @throws ShoalError that names its entry. */
 export async function makeChange(change: Change, signal: AbortSignal): Promise<void> {
   await change.run(signal).catch(thrown => {

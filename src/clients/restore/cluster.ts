@@ -21,7 +21,7 @@ import { labelChanges, visibleLabels } from '../apply/applied-labels.ts'
 import { Rebuild, type Rebuilt, type VolumeEntry } from '../apply/rebuild.ts'
 import { fitWarnings, type PlannedVolume } from './fit.ts'
 import { mirrorAdopter, mirrorWarnings, pausedAdoptions } from './mirrors.ts'
-import { catchUp, hasSucceeded, type RestoreOptions, rowOf, type VolumeRestore } from './volumes.ts'
+import { catchUp, endOf, type RestoreOptions, rowOf, type VolumeRestore } from './volumes.ts'
 
 type Restores = Reply<'backup.status'>['restores']
 type Saved = Reply<'backup_target.configuration'>
@@ -207,8 +207,7 @@ export class ClusterRestore {
       row.error = job?.error ?? null
       if (job?.state === 'incomplete') row.state = 'incomplete'
       else if (job) pending.push(job)
-      else if (await hasSucceeded(this.#api, row)) row.state = 'restored'
-      else Object.assign(row, { state: 'failed', error: 'its restore was cancelled' })
+      else Object.assign(row, await endOf(this.#api, row))
     }
     return pending
   }

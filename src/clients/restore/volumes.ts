@@ -1,18 +1,9 @@
-// Implements `shoal backup restore --all`, and follows the restores of that and of `--group`. Each
-// volume has a job of its own in the cluster, so the command keeps no state, and one job that fails
-// stops no other.
+// Follows the restores of `shoal backup restore --all`, `--group` and `--cluster`, and presents each as a row.
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { sleep } from '../../common/clock.ts'
-import { toShoalError } from '../../common/errors.ts'
+import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { Progress } from '../../common/text/progress.ts'
-import {
-  type Backup,
-  candidatesOf,
-  chooseAll,
-  chooseOne,
-  writersOf,
-} from '../../services/protection/backups/restore-choice.ts'
 
 const pollMs = 500
 
@@ -39,77 +30,24 @@ export interface VolumeRestore {
   error: string | null
   /** What the operator should know about the choice of the backup. */
   warning?: string
-  /** Set for a rollback that ends only together with the other rollbacks of its group. */
+  /** The ID of its task. */
+  task?: string
+  /** Set for a restore that ends only together with the others of its group. */
   is_joint?: true | undefined
-}
-
-/**
- * Starts to restore the newest backup of each volume in a target, unless its name is taken.
- * `cluster` limits that to the backups of one cluster; see `writtenBy`.
- * @throws ShoalError `not_found` if the target has no backups; the errors of `writtenBy`.
- */
-export async function startRestores(
-  api: ApiClient,
-  target: string,
-  cluster: string | null,
-  options: RestoreOptions,
-): Promise<VolumeRestore[]> {
-  const backups = candidatesOf(await api.call('backup.list', { params: { name: target } }), {
-    ...options,
-    target,
-    cluster,
-  })
-  const { restores } = await api.call('backup.status')
-  const all: VolumeRestore[] = []
-  for (const { backup, skip, warning } of chooseAll(backups)) {
-    const volume = backup.volume + options.suffix
-    // The volume of that name may be the new one, and empty.
-    const isSuspect = skip?.isDisplacing && options.suffix === ''
-    try {
-      const running = restores.find(one => one.volume === volume)
-      if (running) all.push(rowOf(running))
-      else if (!skip)
-        all.push(warned(await startRestore(api, backup, cluster !== null, options), warning))
-      else if (skip.state === 'failed' && !isSuspect && (await exists(api, volume)))
-        all.push({ volume, backup: null, state: 'exists', error: null })
-      else all.push({ volume, backup: null, state: skip.state, error: skip.why })
-    } catch (thrown) {
-      const { code, message, why } = toShoalError(thrown)
-      const isInDoubt = code === 'conflict' && writersOf(backups).size > 1
-      const detail = isInDoubt ? chooseOne(writersOf(backups)) : why
-      const error = code === 'exists' ? null : [message, detail].filter(Boolean).join(': ')
-      all.push({ volume, backup: null, state: error ? 'failed' : 'exists', error })
-    }
-  }
-  return all
-}
-
-/**
- * Starts to restore one backup. Unless the operator has named the backup (`isNamed`), the cluster
- * checks that it is certainly the newest of its volume.
- */
-export async function startRestore(
-  api: ApiClient,
-  { target, volume, snapshot }: Backup,
-  isNamed: boolean,
-  { suffix, ...options }: RestoreOptions & { dry_run?: boolean },
-): Promise<VolumeRestore> {
-  const selector = { target, volume, snapshot: isNamed ? snapshot : null }
-  const body = { ...selector, name: volume + suffix, ...options }
-  return rowOf(await api.call('backup.restore', { body }))
 }
 
 /** Returns the row for a restore that the cluster lists. */
 export function rowOf(restore: Reply<'backup.restore'>): VolumeRestore {
-  const { volume, snapshot, backup, error, warning } = restore
-  const row = {
+  const { volume, snapshot, backup, error, warning, task } = restore
+  return {
     volume,
     ...(snapshot && { snapshot }),
     backup,
     state: stateOf(restore),
     error: error?.message ?? null,
+    ...(warning && { warning }),
+    ...(task && { task }),
   }
-  return warned(row, warning)
 }
 
 /** Returns the state to show for a restore. One that waits for its turn is shown as running. */
@@ -117,13 +55,34 @@ function stateOf({ state }: Reply<'backup.restore'>): VolumeRestore['state'] {
   return state === 'waiting' ? 'running' : state
 }
 
-/** Returns the row with a further warning, if there is one. */
-export function warned(row: VolumeRestore, warning: string | undefined): VolumeRestore {
-  return warning ? { ...row, warning: [row.warning, warning].filter(Boolean).join('; ') } : row
+/** Returns why a restore that has ended has not succeeded, or null if it has. */
+export async function failureOf(
+  api: ApiClient,
+  restore: { volume: string; snapshot?: string | null; task?: string },
+): Promise<ShoalError | null> {
+  if (await hasSucceeded(api, restore)) return null
+  // A restore of the previous release has no task, and the outcome of another may have expired.
+  const params = { id: restore.task! }
+  const outcome = restore.task && (await api.call('task.show', { params }).catch(() => undefined))
+  const error = outcome ? outcome.error : undefined
+  if (error) return new ShoalError(error.code, error.message, { why: error.why, next: error.hint })
+  return new ShoalError('not_found', `the restore of ${restore.volume} was cancelled`, {
+    next: 'shoal history',
+  })
 }
 
-/** Whether a restore that has ended has left its result. A cancelled one deletes or releases that. */
-export async function hasSucceeded(
+/** Returns the state and the error of a row whose restore has ended. */
+export async function endOf(
+  api: ApiClient,
+  row: Parameters<typeof failureOf>[1],
+): Promise<Pick<VolumeRestore, 'state' | 'error'>> {
+  const failure = await failureOf(api, row)
+  if (!failure) return { state: 'restored', error: null }
+  return { state: 'failed', error: [failure.message, failure.why].filter(Boolean).join(': ') }
+}
+
+/** Whether a restore that has ended has left its result. An undone one deletes or releases that. */
+async function hasSucceeded(
   api: ApiClient,
   { volume, snapshot }: { volume: string; snapshot?: string | null },
 ): Promise<boolean> {
@@ -142,7 +101,7 @@ export async function catchUp(api: ApiClient): Promise<void> {
 }
 
 /** Returns whether a volume has this name. */
-export function exists(api: ApiClient, name: string): Promise<boolean> {
+function exists(api: ApiClient, name: string): Promise<boolean> {
   return api
     .call('volume.show', { params: { name }, query: { usage: false } })
     .then(Boolean, thrown => {
@@ -173,8 +132,7 @@ export async function followRestores(
       const job = jobs.get(one.volume)
       if (one.backup === null) all.push(one)
       else if (job) all.push({ ...one, state: stateOf(job), error: job.error?.message ?? null })
-      else if (await hasSucceeded(api, one)) all.push({ ...one, state: 'restored', error: null })
-      else all.push({ ...one, state: 'failed', error: 'it was cancelled' })
+      else all.push({ ...one, ...(await endOf(api, one)) })
     }
     return all
   }

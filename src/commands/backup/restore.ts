@@ -11,11 +11,10 @@ import { parsePastTime } from '../../cli/parse/past-time.ts'
 import { markSuffix, parseBackupName, suffixFlag } from '../../cli/parse/site-flags.ts'
 import {
   catchUp,
+  failureOf,
   followRestores,
-  hasSucceeded,
   type RestoreOptions,
   rowOf,
-  startRestores,
   type VolumeRestore,
 } from '../../clients/restore/volumes.ts'
 import { systemClock } from '../../common/clock.ts'
@@ -26,7 +25,8 @@ export default class BackupRestore extends ShoalCommand {
   static override summary = 'Restore a backup into a new or an existing volume'
   static override description =
     'The volume cannot be used until the restore is complete. The restore continues in the ' +
-    'background, and resumes after any failure. With --skip-damaged it passes over missing ' +
+    'background, and resumes after any outage. It is undone if the backup is damaged. ' +
+    'With --skip-damaged it passes over missing ' +
     'and damaged objects, and reports their ranges, which keep older data or zeros.\n\n' +
     'An existing volume must be detached. With --rollback, it gets the content of the backup, ' +
     'and its earlier content stays as a snapshot. VOLUME@NAME adds the backup as a new snapshot, ' +
@@ -145,16 +145,14 @@ export default class BackupRestore extends ShoalCommand {
     if (flags.cluster && name === undefined && !args.backup.includes('/'))
       return this.#rebuild(api, { target: args.backup, cluster }, options, flags)
     if (flags.all && name === undefined && !args.backup.includes('/')) {
-      const started = await startRestores(api, args.backup, cluster, forEach)
-      return this.#report(api, args.backup, started, flags)
+      const body = { target: args.backup, ...forEach, cluster }
+      const { volumes } = await api.call('backup.restore_all', { body })
+      return this.#report(api, args.backup, volumes, flags)
     }
     if (flags.group && name === undefined) {
       const body = { ...parseBackupName(args.backup), ...forEach, cluster }
       const restores = await api.call('backup.restore_group', { body })
-      const started = restores.map(one => ({
-        ...rowOf(one),
-        is_joint: flags.rollback || undefined,
-      }))
+      const started = restores.map(one => ({ ...rowOf(one), is_joint: true as const }))
       return this.#report(api, args.backup, started, flags)
     }
     if (
@@ -252,10 +250,8 @@ export default class BackupRestore extends ShoalCommand {
           data: { missing: left.missing },
         },
       )
-    if (!(await hasSucceeded(api, begun)))
-      throw new ShoalError('not_found', `the restore of ${name} was cancelled`, {
-        next: 'shoal history',
-      })
+    const failure = await failureOf(api, begun)
+    if (failure) throw failure
     const note = into === 'rollback' ? `; its earlier content is ${snapshot}` : ''
     this.print(
       flags.json,
@@ -286,7 +282,7 @@ export default class BackupRestore extends ShoalCommand {
     const failed = all.filter(one => one.state === 'failed' || one.state === 'incomplete')
     if (failed.length === 0) return
     if (all.some(one => one.is_joint && one.state === 'running')) {
-      const message = 'the rollback of the group waits, and none of its volumes can be used'
+      const message = 'the restore of the group waits, and none of its volumes can be used'
       throw new ShoalError('io', message, {
         why: `the restore of ${failed.map(one => one.volume).join(', ')} has failed`,
         next: `correct the cause, and it continues; or undo it for all: shoal backup cancel ${failed[0]!.volume}`,

@@ -80,6 +80,7 @@ export function taskServices(init: ServicesInit, parts: Parts) {
     parts.peerTrials.kind,
     backupTask(init),
     restoreTask({ cluster, start: wanted => sites.restores.start(wanted) }),
+    sites.targetRestores.kind,
     projectRemovalTask(removalContext(cluster, parts)),
   ] as unknown as TaskKind[]
   const recorded = new RecordedTasks(cluster, kinds)

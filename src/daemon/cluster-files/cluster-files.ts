@@ -27,7 +27,15 @@ interface Application {
   sender: string
   /** The number of changes that the first attempt has found. */
   total?: number
+  made?: number
+  /** The titles of the first changes that were made, such as "create volume db". */
+  applied?: string[]
+  /** The title of the change that has begun, and not ended. */
+  unfinished?: string | undefined
 }
+
+/** The most titles in an outcome, of which the cluster keeps a thousand. */
+const titlesMax = 50
 
 /** How often a task is tried while a peer or another service that a change needs is unreachable. */
 const attemptsMax = 5
@@ -57,6 +65,7 @@ export class ClusterFileService implements ClusterFiles {
     ],
     cancellation: () => 'the changes that it has made so far stay',
     result: ({ total = 0 }) => ({ made: total, total }),
+    partialResult,
   }
 
   constructor(cluster: ClusterPort, secrets: Secrets, selfId: () => number | null) {
@@ -121,35 +130,47 @@ export class ClusterFileService implements ClusterFiles {
       await cluster.state(),
       task.id,
     )
-    let { total } = task.data
-    let made = 0
     try {
       const { changes } = await this.#plan(caller, request)
       refuseNewRisks(changes, new Set(accepted))
-      total = Math.max(total ?? 0, changes.length)
-      if (total !== task.data.total) await cluster.change(state => task.note(state, { total }))
-      made = total - changes.length
-      for (const change of changes) {
+      const { makeChange, titleOfChange } = await loadPlanning()
+      const { unfinished, applied = [] } = task.data
+      const total = Math.max(task.data.total ?? 0, changes.length)
+      // An earlier attempt may have made its last change, without noting that.
+      if (unfinished && changes.every(one => titleOfChange(one) !== unfinished))
+        applied.push(unfinished)
+      for (const [at, change] of changes.entries()) {
         task.signal.throwIfAborted()
+        const made = total - changes.length + at
+        const noted = { total, made, applied: applied.slice(0, titlesMax) }
+        await cluster.change(state =>
+          task.note(state, { ...noted, unfinished: titleOfChange(change) }),
+        )
         task.report({ message: 'making the changes', done: made, total, unit: 'items' })
-        await (await loadPlanning()).makeChange(change, task.signal)
+        await makeChange(change, task.signal)
         if (change.secret) await this.#applied.record({ ...change, secret: change.secret })
-        made++
+        applied.push(titleOfChange(change))
       }
     } catch (thrown) {
       const attempts = (this.#outages.get(task.id) ?? 0) + 1
       this.#outages.set(task.id, attempts)
       if (task.signal.aborted || (isOutage(thrown) && attempts < attemptsMax)) throw thrown
       const error = toTaskError(toShoalError(thrown))
-      const ending = { state: 'failed', error, result: { made, total: total ?? 0 } } as const
-      await cluster.change(state => [
-        ...fileDeletion(state, task.id),
-        ...endTask(state, taskRecords.get(state, task.id)!, ending),
-      ])
+      await cluster.change(state => {
+        const record = taskRecords.get(state, task.id)!
+        const result = partialResult(record.data as Application)
+        const ending = endTask(state, record, { state: 'failed', error, result })
+        return [...fileDeletion(state, task.id), ...ending]
+      })
       return
     }
     await cluster.change(state => [...fileDeletion(state, task.id), ...task.complete(state)])
   }
+}
+
+/** Says what a task that has stopped has changed. Its `unfinished` change may have been made in part. */
+function partialResult({ total = 0, made = 0, applied = [], unfinished }: Application) {
+  return { made, total, applied, ...(unfinished && { unfinished }) }
 }
 
 /** Two files at once would leave a mixture. A tenant waits only for its own, so it cannot block others. */

@@ -20,6 +20,8 @@ export interface TaskKind<Data = never> {
   cancellation: (state: ClusterState, data: Data) => string
   /** Returns what a finished task has produced. */
   result?: (data: Data) => Record<string, unknown>
+  /** Returns what a task that has failed or was cancelled leaves behind, if it is not undone entirely. */
+  partialResult?: (data: Data) => Record<string, unknown>
   /** Deletes this peer's files of all tasks of this kind, except those with the IDs `running`. */
   tidy?: (running: readonly string[]) => Promise<void>
 }

@@ -43,9 +43,8 @@ export function afterStep(state: ClusterState, { record, kind }: Task): Write[] 
   const { progress: _, error: __, ...kept } = record
   const step = record.step + (record.ending ? -1 : 1)
   if (kind.steps[step]) return [taskRecords.write(state, record.id, { ...kept, step })]
-  if (record.ending) return endTask(state, record, record.ending)
-  const result = kind.result?.(record.data as never)
-  return endTask(state, record, { state: 'done', ...(result && { result }) })
+  const result = (record.ending ? kind.partialResult : kind.result)?.(record.data as never)
+  return endTask(state, record, { state: 'done', ...record.ending, ...(result && { result }) })
 }
 
 /** Returns whether the record `now` still asks for the attempt that began with the record `then`. */

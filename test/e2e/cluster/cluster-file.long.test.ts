@@ -133,7 +133,14 @@ test('the API applies a file as its sender, confirms risks, and stops at a refus
     return tenant.call('cluster_file.apply', { body: { file, ...more } })
   }
   const { state, error, result } = await outcomeOf(tenant, (await send(['lab-a', 'foreign'])).task!)
-  assert.equal([state, error?.code, result], ['failed', 'denied', { made: 1, total: 2 }])
+  assert.equal(
+    [state, error?.code, result],
+    [
+      'failed',
+      'denied',
+      { made: 1, total: 2, applied: ['create volume lab-a'], unfinished: 'create volume foreign' },
+    ],
+  )
   const prune = ['volume']
   await failure(send(['lab-b'], { prune }), 'confirmation_required')
   await failure(send(['lab-b'], { prune, confirm: 'lab-', risks: [] }), 'confirmation_required')

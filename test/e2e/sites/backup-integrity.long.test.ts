@@ -20,6 +20,7 @@ import { noise, Site } from '../../helpers/cluster/site.ts'
 import { waitForStateBackups } from '../../helpers/cluster/state-backups.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
+import { outcomeOf, volumesLike } from '../../helpers/scenarios/tasks.ts'
 import { until } from '../../helpers/until.ts'
 
 type Backup = Reply<'backup.list'>[number]
@@ -129,9 +130,9 @@ test('a restore that meets damage marks the backups, raises an alert and ends th
   await site.write('db', image, 4 * MiB, noise(3, 16 * KiB))
   const later = await site.backUp('db', 'nas')
   await flipBit('db', damaged)
-  await startRestore('db', later, 'stuck')
-  await until('the failure', async () => (await restoreOf('stuck'))?.state === 'failed')
-  assert.match((await restoreOf('stuck'))!.error!.next!, '"shoal backup cancel stuck"')
+  const { error } = await outcomeOf(site.api, (await startRestore('db', later, 'undone')).task!)
+  assert.match(error!.hint!, '--skip-damaged')
+  assert.equal(await volumesLike(site, 'undone'), [])
   const states = async () => (await list('db')).map(one => `${one.sequence} ${one.state}`)
   assert.ok((await codes()).includes('backup_damaged'))
   await site.backUp('db', 'nas')
@@ -144,7 +145,6 @@ test('a restore that meets damage marks the backups, raises an alert and ends th
   assert.equal((await restoreOf('rest'))!.missing, [{ offset, length }])
   await site.assertContent('rest', Buffer.from(image).fill(0, offset, offset + length))
 
-  await site.api.call('backup.cancel', { body: { volume: 'stuck' } })
   await flipBit('db', damaged)
   await site.run('backup verify nas/db')
   assert.equal(await states(), ['0 ok', '1 ok', '2 ok', '0 ok'])
@@ -364,7 +364,7 @@ test('the parts of a restore are applied in the order of their backups', async (
   await site.assertContent('joined', image)
 })
 
-test('a backup is restored into its volume as a snapshot or a rollback, and a cancel undoes that', async () => {
+test('a backup is restored into its volume as a snapshot or a rollback, and a failure undoes that', async () => {
   const old = Buffer.alloc(2 * MiB)
   await createVolume(site.api, 'live', old.length)
   await site.write('live', old, 0, noise(9, 64 * KiB))
@@ -381,9 +381,8 @@ test('a backup is restored into its volume as a snapshot or a rollback, and a ca
   const source = { target: 'nas', volume: 'live', snapshot }
   const body = { ...source, name: 'live', rollback: true, policy: null, skip_damaged: false }
   await site.withExport('live', () => failure(site.api.call('backup.restore', { body }), 'busy'))
-  await site.api.call('backup.restore', { body })
-  await until('the failure', async () => (await restoreOf('live'))?.state === 'failed')
-  await site.api.call('backup.cancel', { body: { volume: 'live' } })
+  const { task } = await site.api.call('backup.restore', { body })
+  assert.is((await outcomeOf(site.api, task!)).state, 'failed')
   await site.assertContent('live', now)
 
   await flipBit('live', snapshot)

@@ -200,8 +200,7 @@ test('a damaged backup is reported, restored as far as it goes, and not built on
     await a.run('backup restore nas/db bad --wait', exitCode.wouldLose),
     'fails its checks',
   )
-  assert.match(await a.run('export create bad', exitCode.conflict), 'reserved by restore')
-  await a.run('backup cancel bad')
+  await a.run('volume show bad', exitCode.notFound)
   assert.match(
     await a.run('backup restore nas/db bad --skip-damaged --wait', exitCode.wouldLose),
     'without 1MiB at byte 1048576',

@@ -123,25 +123,17 @@ test('a group is rolled back entirely or not at all', async () => {
     await fresh.write(name, image, 0, noise(9, 4096))
   const wal = (await list(fresh)).find(one => one.own && one.volume === 'wal')!
   const rollBack = `backup restore ${wal.name} --group --rollback --wait`
-  const failHalfway = async () => {
-    flipBit(wal)
-    assert.match(await fresh.run(rollBack, exitCode.failed), 'none of its volumes can be used')
-    await until('the other member', async () => {
-      const { sites } = await askData<ClusterState>(fresh.peer('p1').dir, 'state.get')
-      return sites.restores.some(one => one.position[0] > one.source.sequence)
-    })
-    assert.is((await restores()).length, 2)
-    flipBit(wal)
-  }
   flipBit(wal)
-  await fresh.run(rollBack, exitCode.failed)
-  await fresh.api.call('backup.cancel', { body: { volume: 'data' } })
+  assert.match(
+    await fresh.run(rollBack, exitCode.failed),
+    /data .* is damaged.*\nwal .* is damaged/,
+  )
   assert.equal(await restores(), [])
   for (const [name, image] of Object.entries(changed)) await fresh.assertContent(name, image)
   flipBit(wal)
   await fresh.run(`backup verify ${wal.name}`)
-  await failHalfway()
-  await until('the rollback', async () => (await restores()).length === 0)
+  // The lost cluster has backups of that name too, but they are older.
+  await fresh.run(`backup restore ${wal.target}/wal --group --rollback --wait`)
   for (const name of ['data', 'wal'] as const) await fresh.assertContent(name, images[name])
 })
 

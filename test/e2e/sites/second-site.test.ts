@@ -5,7 +5,6 @@ import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { ApiClient } from '../../../src/api/client.ts'
-import { startRestores } from '../../../src/clients/restore/volumes.ts'
 import { channelAddress } from '../../../src/common/channel-client.ts'
 import { native, unwrap } from '../../../src/native.ts'
 import { Archive } from '../../../src/services/protection/backups/format/archive.ts'
@@ -176,7 +175,9 @@ test('a new volume of an old name neither displaces nor expires the earlier back
   const earlierCluster = (await a.api.call('backup.list', { params: { name: 'nas' } })).find(
     one => one.own,
   )!.cluster_id
-  const all = await startRestores(a.api, 'nas', earlierCluster, { ...options, suffix: '' })
+  const { volumes: all } = await a.api.call('backup.restore_all', {
+    body: { target: 'nas', cluster: earlierCluster, ...options, suffix: '' },
+  })
   assert.is(all.find(one => one.volume === 'reused')!.state, 'failed')
 
   const rules = { every_ms: 1_000, keep_ms: 1_000, keep_min: 1, full_every_ms: 1_000, limit: null }

@@ -1,5 +1,6 @@
 // The operator of backups: one target, and schedules of single volumes or one named schedule. It records
 // what each acknowledged request promises. A request that weakens a promise counts unless it is refused.
+
 import { isActive, type VolumeRecord } from '../../../src/data/state.ts'
 import {
   BackupChecker,
@@ -9,6 +10,7 @@ import {
   type Retention,
 } from '../checks/backups.ts'
 import type { StoredBackup } from '../checks/stored-backups.ts'
+import { whyUnrestored } from '../checks/tasks.ts'
 import { SimBucket } from '../world/bucket.ts'
 import type { Cluster } from '../world/cluster.ts'
 import { Intruder } from './intruder.ts'
@@ -211,9 +213,8 @@ export class Backups implements Workload, BackupPromises {
       body: { ...selectorOf(backup), name: 'drill' },
     })
     await world.settle()
-    const { volumes, sites } = this.#cluster.state
-    const job = sites.restores.find(one => one.volume === volumes.find(v => v.name === 'drill')?.id)
-    const why = answer.outcome === 'done' ? job && JSON.stringify(job.status) : answer.error.message
+    const why =
+      answer.outcome === 'done' ? whyUnrestored(this.#cluster, answer.reply) : answer.error.message
     if (why && backup.isIntact)
       world.fail('unrestorable', `${backup.capture.name} is intact, but is not restored: ${why}`)
   }

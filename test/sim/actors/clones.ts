@@ -1,8 +1,10 @@
 // The operator of an image, and a customer who clones it with the token of a project. One schedule backs
 // all of them up to one target. At the end, every listed backup is restored, also by another cluster.
+
 import { isActive, snapshotsOf, type VolumeRecord } from '../../../src/data/state.ts'
 import { describe } from '../checks/backups.ts'
 import { StoredBackups } from '../checks/stored-backups.ts'
+import { whyUnrestored } from '../checks/tasks.ts'
 import { type Change, SimBucket, type Version } from '../world/bucket.ts'
 import { type Cluster, type Commit, completedRestores } from '../world/cluster.ts'
 import { ageKey } from './backups.ts'
@@ -156,10 +158,8 @@ export class Clones implements Workload {
         body: { target, volume, snapshot, name },
       })
       await stage.world.settle()
-      const { volumes, sites } = cluster.state
-      const job = sites.restores.find(one => one.volume === volumes.find(v => v.name === name)?.id)
       const why =
-        answer.outcome === 'done' ? job && JSON.stringify(job.status) : answer.error.message
+        answer.outcome === 'done' ? whyUnrestored(cluster, answer.reply) : answer.error.message
       const isListed = this.#stored.all.some(
         one => backup.endsWith(describe(one)) && this.#stored.isListed(one),
       )

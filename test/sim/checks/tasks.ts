@@ -3,18 +3,30 @@ import { taskOutcomes, taskRecords } from '../../../src/state/documents/tasks.ts
 import { type Cluster, type Commit, completedRestores } from '../world/cluster.ts'
 import type { Referee } from '../world/world.ts'
 
-/** Checks that the commit which completes the only restore of a task also records its success. */
+/** Checks that the commit which completes a restore also ends its task, with the true outcome. */
 export function checkRestoreOutcome(referee: Referee, commit: Commit): void {
   const { before, after } = commit
-  for (const one of completedRestores(commit)) {
+  const completed = completedRestores(commit)
+  for (const one of completed) {
     const link = before.documents.find(({ key }) => key === `restore-task/${one.id}`)
     const id: string | undefined = link && JSON.parse(link.body).task
     const data = id && (taskRecords.get(before, id)?.data as { members: unknown[] } | undefined)
-    if (!data || data.members.length > 1) continue
-    const isDone = taskOutcomes.get(after, id)?.state === 'done'
-    if (isDone !== (one.missing.length === 0))
+    if (!data) continue
+    if (completed.length < data.members.length)
+      referee.fail('task-outcome', `a volume of ${id} can be used before the others`)
+    const wanted = completed.every(({ missing }) => missing.length === 0) ? 'done' : 'failed'
+    if (taskOutcomes.get(after, id)?.state !== wanted)
       referee.fail('task-outcome', `the outcome of ${id} does not match its restore`)
   }
+}
+
+/** Returns why a restore has not succeeded, or undefined if it has. */
+export function whyUnrestored({ state }: Cluster, started: { volume: string; task?: string }) {
+  const outcome = taskOutcomes.get(state, started.task!)
+  if (outcome?.state === 'done') return undefined
+  const id = state.volumes.find(one => one.name === started.volume)?.id
+  const job = state.sites.restores.find(one => one.volume === id)
+  return JSON.stringify(job?.status ?? outcome ?? 'its task has disappeared')
 }
 
 /** Checks a cluster that has settled without a finding. */

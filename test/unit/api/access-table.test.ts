@@ -33,7 +33,7 @@ const unnamed = `token.whoami sign_in.end version.show peer.list peer.show polic
   capacity.show project.show project.contents stats.show export.show device.show
   project.list volume.list volume.list_deleted task.list task.show task.cancel
   device.list export.list
-  event.list history.list backup.status transfer.hold transfer.end channel.wait
+  event.list history.list backup.status backup.restore_all transfer.hold transfer.end channel.wait
   host.list named_schedule.list cluster_file.plan cluster_file.apply identity.list`.split(/\s+/)
 
 const [policy, target] = ['default', 't']

@@ -2,7 +2,10 @@
 // Every task must end with a true outcome.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { activateMutant } from '../../../src/common/mutants.ts'
 import { taskOutcomes, taskRecords } from '../../../src/state/documents/tasks.ts'
+import { sharesOf } from '../../../src/state/exports/shares.ts'
+import { setUp } from '../../sim/group-site.ts'
 import { job, type Site, simulate } from '../../sim/site.ts'
 import { type SimulatedScenario, simulatedScenarios } from '../../sim/task-scenarios.ts'
 
@@ -12,7 +15,11 @@ const test = suite('outcomes of tasks')
  * Runs a task, and crashes its peer after `commits` of the cluster. Returns false if it had ended
  * by then.
  */
-async function crashAfter(scenario: SimulatedScenario, commits: number): Promise<boolean> {
+async function crashAfter(
+  title: string,
+  scenario: SimulatedScenario,
+  commits: number,
+): Promise<boolean> {
   let hasCrashed = false
   await simulate(async site => {
     const { cluster, world } = site
@@ -31,7 +38,7 @@ async function crashAfter(scenario: SimulatedScenario, commits: number): Promise
     await start()
     await world.pass(600_000)
     const outcomes = [...taskOutcomes.all(cluster.state).values()].filter(
-      one => !earlier.has(one.id),
+      one => !earlier.has(one.id) && one.kind === title.split(' ')[0],
     )
     assert.equal([taskRecords.all(cluster.state).size, outcomes.length], [0, 1])
     await check(outcomes[0]!)
@@ -42,7 +49,7 @@ async function crashAfter(scenario: SimulatedScenario, commits: number): Promise
 for (const [title, scenario] of Object.entries(simulatedScenarios)) {
   test(`${title} survives a crash after each commit`, async () => {
     let commits = 1
-    while (await crashAfter(scenario, commits)) commits++
+    while (await crashAfter(title, scenario, commits)) commits++
     assert.ok(commits > 1)
   })
 }
@@ -101,6 +108,83 @@ test('the volume of a restore is incomplete until it is done, and a cancellation
     const states = []
     for (const { task } of [first, second, third]) states.push((await show(site, task))[0])
     assert.equal([states, await stateOfVolume()], [['cancelled', 'cancelled', 'done'], 'ok'])
+  }))
+
+/** Backs a group up, and changes the content of each part of its member `wal` with `change`. */
+async function setUpGroup(site: Site, change: (body: string) => string): Promise<void> {
+  await setUp(site, 24)
+  await site.stage.require(site.cluster, 'named_schedule.remove', { params: { name: 'shop' } })
+  for (const [key, [version]] of site.bucket.objects)
+    if (key.startsWith('data/wal/')) Object.assign(version!, { body: change(version!.body!) })
+}
+
+const damage = (body: string) => 'x'.repeat(body.length)
+const again = { target: 'vault', suffix: '-again' }
+
+async function restoredVolumes({ stage, cluster }: Site): Promise<string[]> {
+  const all = await stage.require(cluster, 'volume.list', { query: { usage: false } })
+  return all.filter(one => one.name.endsWith('-again')).map(one => `${one.name} ${one.state}`)
+}
+
+test('no volume of a group is complete before the others', async () => {
+  const script = async (site: Site) => {
+    const { stage, cluster, world } = site
+    await setUpGroup(site, body => body)
+    const seen = new Set<number>()
+    cluster.observers.push(({ before, after }) => {
+      if (after.sites.restores.length < before.sites.restores.length)
+        seen.add(after.sites.restores.length)
+    })
+    cluster.ioMsMax = 1_000
+    await stage.require(cluster, 'backup.restore_group', { body: { ...again, volume: 'log' } })
+    await world.pass(600_000)
+    assert.equal([...seen], [0])
+    assert.equal(await restoredVolumes(site), ['data-again ok', 'log-again ok', 'wal-again ok'])
+  }
+  await simulate(script)
+  activateMutant('TaskReleasesMember')
+  const isDetected = await simulate(script).then(() => false, Boolean)
+  activateMutant(null)
+  assert.ok(isDetected, 'the mutant was not detected')
+})
+
+test('the restore of a damaged backup fails, and is undone with its group', () =>
+  simulate(async site => {
+    const { stage, cluster, world } = site
+    await setUpGroup(site, damage)
+    cluster.ioMsMax = 1_000
+    const body = { ...again, volume: 'log' }
+    const [first] = await stage.require(cluster, 'backup.restore_group', { body })
+    await world.pass(60_000)
+    assert.equal(await show(site, first!.task), ['failed', 'would_lose_data'])
+    assert.equal([await restoredVolumes(site), cluster.state.sites.restores], [[], []])
+  }))
+
+test('the restore of a whole target continues after a damaged backup, and names it', () =>
+  simulate(async site => {
+    const { stage, cluster, world } = site
+    await setUpGroup(site, damage)
+    const { task } = await stage.require(cluster, 'backup.restore_all', { body: again })
+    await world.pass(60_000)
+    const { state, result } = await stage.require(cluster, 'task.show', { params: { id: task } })
+    assert.equal([state, Object.keys(result!.errors as object)], ['failed', ['wal-again']])
+    assert.equal(await restoredVolumes(site), ['data-again ok', 'log-again ok'])
+  }))
+
+test('a share gets its new settings and its new peer in one commit', () =>
+  simulate(async site => {
+    const { stage, cluster, world } = site
+    await (await simulatedScenarios['add_peers to a share']!(site)).start()
+    await world.pass(60_000)
+    const { owner } = sharesOf(cluster.state)[0]!
+    const seen = new Set<boolean>()
+    cluster.observers.push(({ after }) => {
+      const share = sharesOf(after)[0]!
+      seen.add((share.owner !== owner) === JSON.stringify(share.settings).includes('10.0.7.0'))
+    })
+    const body = { serve_on: owner === 1 ? 'a3' : 'a1', networks: ['10.0.7.0/24'] }
+    await stage.require(cluster, 'share.set', { params: { name: 'docs' }, body })
+    assert.equal([...seen], [true])
   }))
 
 test.run()

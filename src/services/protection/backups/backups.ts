@@ -34,7 +34,7 @@ import {
   type VerifyJobView,
   verifyJobView,
 } from './job-views.ts'
-import { jointRestores, restoreStep } from './restoring/restorer.ts'
+import { abandonRestores, jointRestores } from './restoring/restore-task.ts'
 import { findTarget, refuseUnfit, type Targets } from './targets/targets.ts'
 import { backupStep, cancelBackup } from './writing/backup-task.ts'
 import { newBackupName, newBackups } from './writing/queue.ts'
@@ -203,11 +203,10 @@ export class Backups {
       const { id } = findJobOwner(state, name)
       const restore = state.sites.restores.find(one => one.volume === id)
       if (restore && target === undefined) {
-        const joint = jointRestores(state, restore)
-        requireRestoresIn(scope, state, joint)
+        requireRestoresIn(scope, state, jointRestores(state, restore))
         const kind = restore.in_place ? 'restore_in_place' : 'restore'
         return {
-          writes: joint.map(one => restoreStep(one.volume, { step: 'cancel' })),
+          writes: abandonRestores(state, restore, { state: 'cancelled' }),
           reply: () => ({ cancelled: restore.is_done ? 'notice' : kind }),
         }
       }

@@ -15,6 +15,7 @@ import {
   candidatesOf,
   chooseGroup,
   chooseOne,
+  endsWithOwnGroup,
   formerMembers,
   laterThanGroup,
   takenAloneSince,
@@ -94,8 +95,12 @@ export class GroupRestores {
     const { target, snapshot, rollback = false } = wanted
     const backups = candidatesOf(await this.#parts.stored.list(target, null, wanted.prefix), wanted)
     const volume = await this.#filedName(wanted, backups)
-    const writers = writersOf(backups.filter(one => one.volume === volume))
+    const named = backups.filter(one => one.volume === volume)
+    const writers = writersOf(named)
     if (snapshot === null && writers.size > 1) {
+      // A rebuilt cluster continues the backups of the lost one.
+      if (endsWithOwnGroup(named))
+        return this.#choose({ ...wanted, cluster: named.at(-1)!.cluster_id })
       const message = `several clusters have backed up a volume named ${volume}`
       throw new ShoalError('conflict', message, { next: chooseOne(writers) })
     }
@@ -151,7 +156,7 @@ export class GroupRestores {
       const outcome = taskOutcomes.get(state, task.id)
       if (outcome?.state === 'done' || (step === 1 && !ending)) return true
       if (!outcome) return undefined
-      // The restores of damaged backups may have ended already.
+      // The restores that skip damage may have ended already.
       if (outcome.error?.code === 'would_lose_data' && options.skip_damaged) return true
       const {
         code = 'conflict',

@@ -29,6 +29,7 @@ import { type JobView, jobView } from '../mirrors/mirror-view.ts'
 import { fullName } from './format/layout.ts'
 import type { Range } from './format/ranges.ts'
 import type { RetentionRules } from './history/retention.ts'
+import { taskOfRestore } from './restoring/restore-task.ts'
 import { restorePlacement } from './restoring/restorer.ts'
 import { isSuspended, placementOf } from './writing/backup-writer.ts'
 
@@ -86,7 +87,7 @@ export interface RestoreView extends JobView, RestoreDestination {
   missing: { offset: number; length: number }[]
   /** In the reply to its start: what the operator should know about the choice of the backup. */
   warning?: string
-  /** In the reply to its start: the ID of its task. */
+  /** The ID of its task. */
   task?: string
 }
 
@@ -180,7 +181,9 @@ function activityOf(
 
 /** Presents a restore. */
 export function restoreView(state: ClusterState, job: RestoreJobRecord): RestoreView {
+  const task = taskOfRestore(state, job)?.id
   return {
+    ...(task && { task }),
     ...destinationOf(volumeById(state, job.volume).name, job.in_place),
     backup: fullName(job.source.target, job.source),
     state: restoreStateOf(state, job),

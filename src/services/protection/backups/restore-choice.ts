@@ -4,6 +4,7 @@
 import { ShoalError } from '../../../common/errors.ts'
 import { displacedBackup } from '../../../common/lineage.ts'
 import type { VolumeRecord } from '../../../data/state.ts'
+import { timeIn } from './format/layout.ts'
 import type { BackupView } from './stored-backups.ts'
 
 /** A row of `shoal backup list`. */
@@ -349,6 +350,12 @@ export function writersOf(backups: Backup[]): Map<string, string | null> {
   for (const { cluster_id, cluster } of backups)
     writers.set(cluster_id, cluster ?? writers.get(cluster_id) ?? null)
   return writers
+}
+
+/** Returns whether a volume's newest backup, by its chain and by its time, is of a group of this cluster. */
+export function endsWithOwnGroup(backups: readonly Backup[]): boolean {
+  const byTime = backups.toSorted((one, other) => timeIn(one.snapshot) - timeIn(other.snapshot))
+  return [backups, byTime].every(all => all.at(-1)!.own && all.at(-1)!.group_size !== null)
 }
 
 /** Returns the advice to name one of these clusters. */

@@ -53,6 +53,8 @@ export interface NewRestore extends BackupSelector {
   dry_run?: boolean
   /** The place of the restore in the task of its group. By default, it gets a task of its own. */
   link?: RestoreLink
+  /** The ID of the task that restores all volumes of a target. */
+  parent?: string
 }
 
 /** Returns the writes that make the restore of the volume with this ID part of its task. */
@@ -88,7 +90,7 @@ export class Restores {
       throw damagedError(fullName(target, id), describeDamage(chain))
     if (!skip_damaged) await refuseWrongContent(archive, id, chain)
     const source = { target, ...idOf(id), skips_damage: skip_damaged }
-    const starter = { peer: this.#context.selfId()!, prefix: wanted.prefix }
+    const starter = { peer: this.#context.selfId()!, prefix: wanted.prefix, parent: wanted.parent }
     // A peer of the previous release would not note its success.
     const needsTask = !wanted.link && !wanted.dry_run && isUpgraded(state)
     const task = needsTask ? newRestoreTask([[id.volume, wanted.name]], starter) : undefined

@@ -3,6 +3,7 @@
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as assert from 'uvu/assert'
+import { propose } from '../../../helpers/cluster/data-socket.ts'
 import { goldenKey } from '../../../helpers/fixtures/golden-backups.ts'
 import { until } from '../../../helpers/until.ts'
 import { checkBytes, expectSame } from '../checks.ts'
@@ -131,6 +132,27 @@ async function startRestore(world: World, backup: Backup, site: ClockedSite, nam
   return world.model.add({ site, id, name, content, isEncrypted: wasEncrypted })
 }
 
+/** Starts a restore as release 2.0 does. With a task, that of a damaged backup would be undone at once. */
+async function startWithoutTask(world: World, backup: Backup, site: ClockedSite, name: string) {
+  const { target, content } = backup
+  const input = { params: { name: target }, query: { volume: backup.volume } }
+  const listed = await site.api.call('backup.list', input)
+  const { volume, chain, sequence, snapshot, size } = listed.find(
+    one => one.snapshot === backup.snapshot,
+  )!
+  const wanted = world.dice.pick(policies)
+  const policy = (await site.api.call('policy.list')).find(one => one.name === wanted)!.id
+  world.note(`restore ${target}/${volume}@${snapshot} as ${site.name}/${name}`)
+  const command = {
+    type: 'start_restore',
+    volume: { name, size_bytes: size, block_size: 512, policy },
+    source: { target, volume, chain, sequence, snapshot, skips_damage: false },
+  }
+  assert.is(await propose(site.peer(site.entry).dir, command), 'applied')
+  const { id } = await site.api.call('volume.show', { params: { name }, query: { usage: false } })
+  return world.model.add({ site, id, name, content, isEncrypted: false })
+}
+
 /** Waits until the restore into a volume has this state, which is undefined after a success. */
 function untilRestore({ site, name }: Volume, wanted: 'failed' | undefined): Promise<void> {
   return until(`the restore of ${name}`, async () => {
@@ -172,7 +194,7 @@ export async function failRestore(
   const path = dataFiles(world, target).find(one => !earlier.includes(one))!
   world.note(`damage ${damaged.snapshot}`)
   writeFileSync(path, readFileSync(path).reverse())
-  const incomplete = await startRestore(world, damaged, site, 'scratch')
+  const incomplete = await startWithoutTask(world, damaged, site, 'scratch')
   await untilRestore(incomplete, 'failed')
   await meanwhile(incomplete)
   const cancel = request('backup.cancel', { body: { volume: incomplete.name } })

@@ -1,6 +1,6 @@
 // The task of a restore of one volume or of a group (docs/internals/tasks.md). It starts the restores that
-// its request could not start in one commit. `Restorer` does the work, and notes each success in the commit
-// that ends it.
+// its request could not start in one commit. `Restorer` does the work. One commit ends all restores of
+// a task and the task itself, so no volume of a group can be used before the others.
 
 import { ShoalError } from '../../../../common/errors.ts'
 import type { ClusterPort } from '../../../../data/cluster-port.ts'
@@ -9,14 +9,17 @@ import { Collection } from '../../../../data/documents.ts'
 import type { ClusterState, RestoreJobRecord } from '../../../../data/state.ts'
 import type { Write } from '../../../../data/transaction.ts'
 import {
+  type Ending,
   endTask,
   type NewTask,
   newTaskId,
   type TaskRecord,
   taskRecords,
+  toTaskError,
 } from '../../../../state/documents/tasks.ts'
 import { CancelledElsewhere, type RunningTask, type TaskKind } from '../../../tasks/task-kind.ts'
 import { jobsWait } from '../../jobs/job-wait.ts'
+import { noteRemark } from './restore-remarks.ts'
 
 /** The options of the restores that a task starts itself. */
 export interface RestoreOptions {
@@ -34,9 +37,8 @@ export interface RestoreRequest {
   /** For each restore, the volume of its backup, and the name of the volume that gets it. */
   members: [source: string, name: string][]
   options?: RestoreOptions
-  /** The positions of the members that are complete, and of those among them that have skipped damage. */
-  restored: number[]
-  damaged: number[]
+  /** The ID of the task that restores all volumes of a target, if that has started this one. */
+  parent?: string | undefined
 }
 
 /** The place of a restore in its task. */
@@ -62,9 +64,7 @@ export function restoreTask({ cluster, start }: RestoreTaskContext): TaskKind<Re
   const startMembers = async ({ id, data }: RunningTask<RestoreRequest>) => {
     for (const [member, [volume, name]] of data.members.entries()) {
       const state = await cluster.state()
-      const { restored } = (taskRecords.get(state, id)?.data as RestoreRequest | undefined) ?? data
-      const isStarted = runningOf(state, id).some(job => linkOf(state, job)!.member === member)
-      if (isStarted || restored.includes(member)) continue
+      if (runningOf(state, id).some(job => linkOf(state, job)!.member === member)) continue
       await start({ ...data.options!, volume, name, link: { task: id, member } })
     }
   }
@@ -75,16 +75,20 @@ export function restoreTask({ cluster, start }: RestoreTaskContext): TaskKind<Re
       {
         title: 'starting the restores',
         run: startMembers,
-        undo: ({ id }) => cluster.change(state => runningOf(state, id).map(cancellationOf)),
+        undo: ({ id }) =>
+          cluster.change(state => {
+            const task = taskRecords.get(state, id) as TaskRecord<RestoreRequest>
+            const jobs = runningOf(state, id)
+            return [...conclude(state, task, jobs, task.ending!), ...jobs.map(cancellationOf)]
+          }),
       },
       {
         title: 'restoring',
-        waitsFor: (state, _, id) => jobsWait('restoring', runningOf(state, id)),
-        run: async ({ data }) => {
-          throw data.restored.length < data.members.length
-            ? new CancelledElsewhere()
-            : damagedError(data)
+        waitsFor: (state, { members }, id) => {
+          const jobs = runningOf(state, id)
+          return jobs.length === members.length ? jobsWait('restoring', jobs) : undefined
         },
+        run: () => Promise.reject(new CancelledElsewhere()),
       },
     ],
     cancellation: () =>
@@ -98,12 +102,15 @@ export function restoreTask({ cluster, start }: RestoreTaskContext): TaskKind<Re
  */
 export function newRestoreTask(
   members: RestoreRequest['members'],
-  starter: { peer: number; prefix?: string | null | undefined },
+  {
+    parent,
+    ...starter
+  }: Pick<NewTask<unknown>, 'peer' | 'prefix'> & Pick<RestoreRequest, 'parent'>,
   options?: RestoreOptions,
 ): NewTask<RestoreRequest> {
   const name = members[0]![1]
   const title = `the restore of ${name}${members.length > 1 ? ' and its group' : ''}`
-  const data = { members, restored: [], damaged: [], ...(options && { options }) }
+  const data = { members, parent, ...(options && { options }) }
   const id = newTaskId(`restore-${name}`)
   return { id, kind: 'restore', title, data, step: options ? 0 : 1, ...starter }
 }
@@ -116,22 +123,60 @@ export function linkRestore(state: ClusterState, volume: number, link: RestoreLi
   return links.write(state, `${volume}`, link, volume)
 }
 
-/** Returns the writes that tell their task that `jobs` are complete. They belong to one task, or to none. */
+/** Returns the unfinished task of a restore. A test restore has none, nor has one of the previous release. */
+export function taskOfRestore(state: ClusterState, job: RestoreJobRecord) {
+  const id = linkOf(state, job)?.task
+  return (id && taskRecords.get(state, id)) as TaskRecord<RestoreRequest> | undefined
+}
+
+/** Returns the restores that have begun, and end or are cancelled together with `job`, including itself. */
+export function jointRestores(state: ClusterState, job: RestoreJobRecord): RestoreJobRecord[] {
+  if (job.is_done) return [job]
+  const task = taskOfRestore(state, job)
+  if (task) return runningOf(state, task.id)
+  if (!job.in_place) return [job]
+  const { name } = job.in_place.saved
+  return state.sites.restores.filter(one => !one.is_done && one.in_place?.saved.name === name)
+}
+
+/** Returns the number of restores that end together with `job`, including those that have not begun. */
+export function groupSizeOf(state: ClusterState, job: RestoreJobRecord): number {
+  return taskOfRestore(state, job)?.data.members.length ?? jointRestores(state, job).length
+}
+
+/** Returns the writes that end the task of `jobs`, which are all of its restores, and are complete. */
 export function noteRestored(state: ClusterState, jobs: readonly RestoreJobRecord[]): Write[] {
-  const linked = jobs.filter(job => linkOf(state, job))
-  const unlinks = linked.map(job => links.write(state, `${job.volume}`, undefined))
-  const id = linked[0] && linkOf(state, linked[0])!.task
-  const task = id && (taskRecords.get(state, id) as TaskRecord<RestoreRequest> | undefined)
-  if (!task) return unlinks
-  const membersOf = (some: RestoreJobRecord[]) => some.map(job => linkOf(state, job)!.member)
-  const restored = [...task.data.restored, ...membersOf(linked)]
-  const damaged = [...task.data.damaged, ...membersOf(linked.filter(job => job.missing.length > 0))]
-  const data = { ...task.data, restored, damaged }
-  if (restored.length < data.members.length || damaged.length > 0)
-    return [...unlinks, taskRecords.write(state, task.id, { ...task, data })]
+  const task = taskOfRestore(state, jobs[0]!)
+  if (!task) return []
+  const volumes = task.data.members.map(([, name]) => name)
+  const damaged = jobs.filter(job => job.missing.length > 0)
   // A cancellation that has just arrived comes too late.
-  const result = { volumes: data.members.map(([, name]) => name) }
-  return [...unlinks, ...endTask(state, task, { state: 'done', result })]
+  if (damaged.length === 0)
+    return conclude(state, task, jobs, { state: 'done', result: { volumes } })
+  const error = toTaskError(gapsError(damaged.map(job => volumes[linkOf(state, job)!.member]!)))
+  return conclude(state, task, jobs, { state: 'failed', error })
+}
+
+/** Returns the writes that undo a restore with those of its group, and give their task this `ending`. */
+export function abandonRestores(state: ClusterState, job: RestoreJobRecord, ending: Ending) {
+  const [task, jobs] = [taskOfRestore(state, job), jointRestores(state, job)]
+  return [...(task ? conclude(state, task, jobs, ending) : []), ...jobs.map(cancellationOf)]
+}
+
+function conclude(
+  state: ClusterState,
+  task: TaskRecord<RestoreRequest>,
+  jobs: readonly RestoreJobRecord[],
+  ending: Ending,
+): Write[] {
+  const { parent, members } = task.data
+  const why = [ending.error?.message ?? 'it was cancelled', ending.error?.why ?? []].flat()
+  const isMissed = parent !== undefined && ending.state !== 'done'
+  return [
+    ...jobs.map(job => links.write(state, `${job.volume}`, undefined)),
+    ...(isMissed ? noteRemark(state, parent, 'errors', members[0]![1], why.join(': ')) : []),
+    ...endTask(state, task, ending),
+  ]
 }
 
 function linkOf(state: ClusterState, { volume }: RestoreJobRecord): RestoreLink | undefined {
@@ -146,8 +191,8 @@ function cancellationOf({ volume }: RestoreJobRecord): Command {
   return { type: 'change_restore', volume, change: { step: 'cancel' } }
 }
 
-function damagedError({ members, damaged }: RestoreRequest): ShoalError {
-  const names = damaged.map(member => members[member]![1]).join(', ')
+function gapsError(volumes: string[]): ShoalError {
+  const names = volumes.join(', ')
   return new ShoalError('would_lose_data', `${names} lacks the damaged parts of its backup`, {
     why: 'the rest was restored, as the request has asked',
     next: 'see the missing ranges, and check the content before you rely on it: shoal backup status',

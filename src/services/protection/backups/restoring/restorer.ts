@@ -2,6 +2,7 @@
 // any peer can resume. An existing volume is saved in a snapshot first, and cleared where it differs from
 // the backup (docs/internals/backups.md).
 
+import { isDeepStrictEqual } from 'node:util'
 import { ShoalError, toShoalError } from '../../../../common/errors.ts'
 import { mutant } from '../../../../common/mutants.ts'
 import { timeStamp } from '../../../../common/names.ts'
@@ -11,6 +12,7 @@ import type { Command, RestoreStep } from '../../../../data/command.ts'
 import type { ClusterState, PlannedSnapshot, RestoreJobRecord } from '../../../../data/state.ts'
 import { unwrap } from '../../../../native.ts'
 import { interruptsCopy, startCopy } from '../../../../state/documents/accepted-loss.ts'
+import { toTaskError } from '../../../../state/documents/tasks.ts'
 import { canonicalName } from '../../../../state/exports/held-names.ts'
 import {
   restoreJobId,
@@ -39,7 +41,13 @@ import { inheritLineage } from '../history/lineages.ts'
 import type { Targets } from '../targets/targets.ts'
 import { type Comparison, differingRanges } from './differences.ts'
 import { Replay } from './replay.ts'
-import { noteRestored } from './restore-task.ts'
+import {
+  abandonRestores,
+  groupSizeOf,
+  jointRestores,
+  noteRestored,
+  taskOfRestore,
+} from './restore-task.ts'
 import { digestOf } from './test-restores.ts'
 
 const checkpointMs = 3_000
@@ -85,13 +93,6 @@ export function describeDamage(chain: Chain): string {
   return `${manifest.snapshot} lacks the objects for ${formatSize(gaps[0]![1])} at byte ${gaps[0]![0]}`
 }
 
-/** Returns the restores that end or are cancelled together with `job`, including itself. */
-export function jointRestores({ sites }: ClusterState, job: RestoreJobRecord): RestoreJobRecord[] {
-  if (!job.in_place || job.is_done) return [job]
-  const { name } = job.in_place.saved
-  return sites.restores.filter(one => !one.is_done && one.in_place?.saved.name === name)
-}
-
 /**
  * Returns whether a restore has written its whole chain. A member of a group marks that with a
  * position beyond its chain, and then waits for the others.
@@ -127,7 +128,8 @@ export class Restorer {
     const { sites } = state
     const endsGroup = (job: RestoreJobRecord) => {
       const members = jointRestores(state, job)
-      return members[0] === job && members.every(isApplied)
+      const haveBegun = members.length === groupSizeOf(state, job)
+      return members[0] === job && haveBegun && members.every(isApplied)
     }
     return sites.restores
       .filter(job => !job.is_done && (!isApplied(job) || endsGroup(job)))
@@ -160,22 +162,44 @@ export class Restorer {
         await cluster.change(restoreStep(volume, { step: 'open', export: opened }))
         await inheritLineage(cluster, archive, source, volume)
       }
-      const ends = members.map(({ volume, position, missing }) =>
-        restoreStep(volume, { step: 'advance', transfer, position, missing, is_done: true }),
-      )
-      await cluster.change(state => [...ends, ...noteRestored(state, members)])
+      await cluster.change(state => {
+        const advance = (job: RestoreJobRecord, is_done: boolean) => {
+          const { volume, position, missing } = job
+          return restoreStep(volume, { step: 'advance', transfer, position, missing, is_done })
+        }
+        // An accepted loss may have taken some of the writes of a member while it has waited.
+        const lost = members.filter(one => interruptsCopy(state, [one.volume]))
+        if (lost.length > 0) return lost.map(one => advance({ ...one, position: [0, 0] }, false))
+        return [...members.map(one => advance(one, true)), ...noteRestored(state, members)]
+      })
     })
   }
 
-  /** Runs one attempt of a restore. A test restore that cannot succeed gives its space back at once. */
+  /** Runs one attempt of a restore. One that cannot succeed gives its space back at once. */
   async #run(job: RestoreJobRecord, attempt: Attempt): Promise<void> {
     try {
       await this.#restore(job, attempt)
     } catch (thrown) {
-      const { code, message, why } = toShoalError(thrown)
-      if (!job.source.digest || (code !== 'would_lose_data' && code !== 'no_space')) throw thrown
-      await this.#endTest(job, why ? `${message}: ${why}` : message)
+      const error = toShoalError(thrown)
+      const { code, message, why } = error
+      if (job.source.digest && (code === 'would_lose_data' || code === 'no_space'))
+        return this.#endTest(job, why ? `${message}: ${why}` : message)
+      if (code !== 'would_lose_data') throw thrown
+      await this.#fail(job, error)
     }
+  }
+
+  /** Undoes the restore of a damaged backup. One without a task could not say why, and so keeps trying. */
+  async #fail(job: RestoreJobRecord, error: ShoalError): Promise<void> {
+    // In a directory that has been unmounted, every object seems to be missing.
+    await this.#targets.open(job.source.target)
+    await this.#context.cluster.change(state => {
+      // The volume may have another restore by now.
+      const now = state.sites.restores.find(one => one.volume === job.volume)
+      const isSame = isDeepStrictEqual([now?.source, now?.in_place], [job.source, job.in_place])
+      if (!isSame || !taskOfRestore(state, job)) throw error
+      return abandonRestores(state, now!, { state: 'failed', error: toTaskError(error) })
+    })
   }
 
   async #endTest({ volume, source }: RestoreJobRecord, failure: string | null): Promise<void> {
@@ -237,7 +261,9 @@ export class Restorer {
         () => this.#writeData({ state, archive, chain, job, target }, attempt),
       )
       await this.#refuseInterrupted(volume)
-      if (jointRestores(state, job).length > 1) {
+      let waitsForGroup = groupSizeOf(state, job) > 1
+      if (mutant('TaskReleasesMember')) waitsForGroup &&= Boolean(in_place)
+      if (waitsForGroup) {
         job.position = [source.sequence + 1, 0]
         return void (await advance(false))
       }
@@ -288,7 +314,9 @@ export class Restorer {
     const { source } = job
     const volume = volumeById(state, job.volume)
     const refuseUnlessSkipping = (why: string) => {
-      const first = `run "shoal backup cancel ${volume.name}"; then `
+      const first = taskOfRestore(state, job)
+        ? ''
+        : `run "shoal backup cancel ${volume.name}"; then `
       if (!source.skips_damage) throw damagedError(fullName(source.target, source), why, first)
     }
     if (!chain.isComplete) refuseUnlessSkipping(describeDamage(chain))
