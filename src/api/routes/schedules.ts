@@ -74,7 +74,7 @@ const viewFields = {
   skipped: Type.Optional(
     Type.Array(Type.String(), { description: 'the volumes that match, but belong to projects' }),
   ),
-  next_at: Type.String(),
+  next_at: Nullable(Type.String({ description: 'null until an upgrade is finished' })),
 }
 
 const shortens = Type.Array(Type.String(), {

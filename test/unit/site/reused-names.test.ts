@@ -66,6 +66,8 @@ test('a name is reported once, and stays in the status until a rollback', async 
   await backUp()
   assert.equal(reports(), [1, 1])
   assert.match(backupFindings(state, 0)[0]!.next!, 'shoal backup delete t/gold@SNAPSHOT')
+  // An old release may have restored this volume, and a rollback would discard its writes.
+  assert.not.match(JSON.stringify([backupFindings(state, 0), state.events]), /roll (it )?back/)
   overflowEventLog(state)
   await backUp()
   assert.equal(reports(), [0, 1])

@@ -9,6 +9,7 @@ import type { BackupJobRecord, ScheduleRecord, VolumeRecord } from '../../../src
 import { newBackups } from '../../../src/services/protection/backups/writing/queue.ts'
 import { scheduleFindings } from '../../../src/services/protection/schedules/health.ts'
 import { shortenedVolumes } from '../../../src/services/protection/schedules/losses.ts'
+import { NamedSchedules } from '../../../src/services/protection/schedules/named-schedules.ts'
 import { planSchedules } from '../../../src/services/protection/schedules/plan.ts'
 import {
   refuseTooManySnapshots,
@@ -334,6 +335,19 @@ test('the snapshots of all schedules must fit into the cluster', () => {
     [0, 1],
   )
   refuseTooManySnapshots(grow(24), { ...many, keep: parseRetention('3899h', hourMs) })
+})
+
+test('a schedule that waits for the end of an upgrade shows no next time', async () => {
+  const hasNextTime = async (target: string | null, levelsBehind: number) => {
+    const { state } = world({ target })
+    state.level -= levelsBehind
+    const cluster = { state: async () => state, nowMs: async () => startMs }
+    return (await new NamedSchedules(cluster as never).list())[0]!.next_at !== null
+  }
+  assert.equal(
+    [await hasNextTime('t', 0), await hasNextTime('t', 1), await hasNextTime(null, 1)],
+    [true, false, true],
+  )
 })
 
 test.run()

@@ -28,6 +28,7 @@ import { refuseLongLock } from '../../volume/snapshots/guards.ts'
 import { choosePolicy } from '../../volume/volumes.ts'
 import { findTarget, refuseUnfit } from '../backups/targets/targets.ts'
 import { shortenedVolumes } from './losses.ts'
+import { awaitsUpgrade } from './plan.ts'
 import type { CoverageSchema } from './schemas.ts'
 import { refuseTooManySnapshots } from './snapshot-budget.ts'
 import { checkSchedules } from './volume-schedules.ts'
@@ -51,7 +52,8 @@ export interface NamedScheduleView extends NewSchedule {
   volumes: string[]
   /** The volumes that match, and that it leaves out because they belong to projects. */
   skipped?: string[]
-  next_at: string
+  /** Null while the schedule waits for the end of an upgrade. */
+  next_at: string | null
 }
 
 /** The effect of a change of a schedule. */
@@ -138,7 +140,7 @@ function viewOf(state: ClusterState, schedule: NamedSchedule, nowMs: number): Na
     project: schedule.project ?? null,
     volumes: selectedVolumes(state, schedule).map(one => one.name),
     skipped: skippedVolumes(state, schedule).map(one => one.name),
-    next_at: nextAt(schedule, nowMs),
+    next_at: awaitsUpgrade(state, schedule) ? null : nextAt(schedule, nowMs),
   }
 }
 
@@ -151,7 +153,8 @@ function ownViews(state: ClusterState, nowMs: number): NamedScheduleView[] {
     ownSchedules(state, volume.id).map((schedule): NamedScheduleView => {
       const { owner: _, volume_ids: __, ...fields } = schedule
       const names = { name: titleOf(state, schedule), only: [volume.name], volumes: [volume.name] }
-      return { ...fields, kind: 'own', ...names, next_at: nextAt(fields, nowMs) }
+      const next_at = awaitsUpgrade(state, schedule) ? null : nextAt(fields, nowMs)
+      return { ...fields, kind: 'own', ...names, next_at }
     }),
   )
 }
