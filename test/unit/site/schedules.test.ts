@@ -6,6 +6,7 @@ import { checkTiming, nextPeriodMs, periodAt, type Timing } from '../../../src/c
 import { scheduleLabel, scratchLabel } from '../../../src/common/labels.ts'
 import { parseRetention } from '../../../src/common/retention.ts'
 import type { BackupJobRecord, ScheduleRecord, VolumeRecord } from '../../../src/data/state.ts'
+import { backupJobViews } from '../../../src/services/protection/backups/job-views.ts'
 import { newBackups } from '../../../src/services/protection/backups/writing/queue.ts'
 import { scheduleFindings } from '../../../src/services/protection/schedules/health.ts'
 import { shortenedVolumes } from '../../../src/services/protection/schedules/losses.ts'
@@ -15,6 +16,7 @@ import {
   refuseTooManySnapshots,
   snapshotBudgetFindings,
 } from '../../../src/services/protection/schedules/snapshot-budget.ts'
+import { idleJob } from '../../../src/state/backup-queue.ts'
 import { snapshotObstacle } from '../../../src/state/documents/pending-conversions.ts'
 import { coverageOf } from '../../../src/state/schedules/coverage.ts'
 import { type NamedSchedule, namedSchedules } from '../../../src/state/schedules/records.ts'
@@ -348,6 +350,14 @@ test('a schedule that waits for the end of an upgrade shows no next time', async
     [await hasNextTime('t', 0), await hasNextTime('t', 1), await hasNextTime(null, 1)],
     [true, false, true],
   )
+})
+
+test('the status of a backup shows no next time during an upgrade', () => {
+  const { state } = world({ target: 't' })
+  const nextTime = () => backupJobViews(state, [idleJob(1, 't')], startMs)[0]!.next_at
+  assert.ok(nextTime())
+  state.level--
+  assert.is(nextTime(), null)
 })
 
 test.run()
