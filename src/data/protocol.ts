@@ -1,6 +1,6 @@
 // The methods and events of the control socket (docs/internals/formats/control.md). The types are
 // generated from native/crates/control; this module re-exports them and adds the client's timeouts.
-import type { BenchParams, DataMethods } from './generated/protocol.ts'
+import type { DataMethods } from './generated/protocol.ts'
 
 export type * from './generated/protocol.ts'
 
@@ -11,9 +11,6 @@ export const protocolMax = 5
 
 /** The name of a control method, such as `disk.add`. */
 export type MethodName = keyof DataMethods
-
-/** The workload of a benchmark. */
-export type BenchLoad = Omit<BenchParams, 'volume'>
 
 const defaultTimeoutMs = 30_000
 /**

@@ -1,5 +1,6 @@
 // The parts of `npm run bench:scale` that concern volumes: the stall and the processor time of a failover,
 // and the cost of common requests among many volumes. Each runs three peers of the given program.
+import type { ApiClient } from '../../src/api/client.ts'
 import { createVolume, exportAt } from '../helpers/cluster/api.ts'
 import { NetCluster } from '../helpers/cluster/net-cluster.ts'
 import { ManyVolumes } from '../helpers/scenarios/many-volumes.ts'
@@ -41,16 +42,49 @@ export async function measureFailover(program: string, count: number): Promise<F
     await net.waitHealthy(limitMs)
     await net.kill('p2')
     const bulk = await cost(net, () => many.move('p2', 'p3'))
+    await net.start('p2')
+    await net.waitHealthy(limitMs)
+    await net.kill('p3')
+    const changes = await changesDuring(net.peer('p2').api, many.use('p1'))
     await many.verifyData()
     return {
       [`failover of ${count}, one request each: ms of CPU`]: single.cpu,
       [`failover of ${count}, one request each: ms`]: single.elapsed,
       [`failover of ${count}, one request: ms of CPU`]: bulk.cpu,
       [`failover of ${count}, one request: ms`]: bulk.elapsed,
+      [`failover of ${count}, other changes: done`]: changes.done,
+      [`failover of ${count}, other changes: failed`]: changes.failed,
+      [`failover of ${count}, other changes: longest ms`]: changes.longestMs,
     }
   } finally {
     await net.down()
   }
+}
+
+/** Makes an operator's changes, one after another, until `failover` has ended. */
+async function changesDuring(api: ApiClient, failover: Promise<void>) {
+  const result = { done: 0, failed: 0, longestMs: 0 }
+  let isOver = false
+  const ended = failover.finally(() => (isOver = true))
+  for (let at = 0; !isOver; at++) {
+    const [name, labels] = [`other${at}`, { round: `${at}` }]
+    const changes = [
+      () => api.call('volume.label', { params: { name: 'many0' }, body: { labels } }),
+      () => createVolume(api, name, 2 ** 20),
+      () => api.call('volume.resize', { params: { name }, body: { size: 2 ** 21 } }),
+      () => api.call('volume.delete', { params: { name } }),
+    ]
+    for (const change of changes) {
+      const begunMs = performance.now()
+      await change().then(
+        () => result.done++,
+        () => result.failed++,
+      )
+      result.longestMs = Math.max(result.longestMs, performance.now() - begunMs)
+    }
+  }
+  await ended
+  return result
 }
 
 /** Returns the median times from the kill of a head's peer until a write on another has completed. */

@@ -210,11 +210,6 @@ export function isInScope({ prefix }: Caller, name: string): boolean {
   return name.startsWith(prefix ?? '')
 }
 
-/** Returns the rows of a list whose volume the caller may use. */
-export function ownedBy<T extends { volume: string }>(caller: Caller, rows: readonly T[]): T[] {
-  return rows.filter(one => isInScope(caller, one.volume))
-}
-
 /** Limits the query of a list to the caller's volumes. Throws like `requireInScope`. */
 export function narrowToScope<Q extends { prefix?: string }>(caller: Caller, query: Q): Q {
   if (caller.prefix === null) return query
