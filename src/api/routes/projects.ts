@@ -116,10 +116,16 @@ export const projectRoutes = {
       body: Type.Object({
         with_backups: Type.Optional(Type.Boolean({ description: 'also delete its backups' })),
         confirm: Type.Optional(Type.String({ description: 'the name of the project' })),
+        accept: Type.Optional(
+          Type.String({
+            description: 'fail unless the project still holds what it did for this `plan`',
+          }),
+        ),
         dry_run: Type.Optional(Type.Boolean()),
       }),
       reply: Type.Object({
         task: Nullable(TaskId),
+        plan: Type.String({ description: 'identifies what the project holds' }),
         effects: Type.Array(Type.String({ description: 'completes "This will ..."' })),
         confirmation: Type.String({ description: 'what the request must have in confirm' }),
       }),

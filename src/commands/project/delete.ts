@@ -1,5 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
+import { mayPrompt } from '../../cli/confirm.ts'
 import { followTask } from '../../cli/follow-task.ts'
 import { ifExistsFlag } from '../../cli/repeatable.ts'
 
@@ -53,9 +54,10 @@ export default class ProjectDelete extends ShoalCommand {
       return this.note('dry run: nothing was changed')
     }
     await this.confirmDestructive(plan.effects.join('; '), name, flags)
+    const accept = mayPrompt(flags) ? plan.plan : undefined
     const started = await api.call('project.remove', {
       params,
-      body: { with_backups, confirm: name },
+      body: { with_backups, confirm: name, accept },
     })
     if (!flags.wait)
       return this.print(

@@ -128,6 +128,7 @@ export function toggleSuspension({ name, suspended }: Project): Action {
 
 /** Returns the console's action for `shoal project delete`. */
 export function deleteProject({ name }: Project): Action {
+  let shownPlan: string | undefined
   return {
     label: 'Delete',
     title: `Delete project ${name}`,
@@ -145,7 +146,8 @@ export function deleteProject({ name }: Project): Action {
     preview: async (client, form) => {
       if (!form.isSet('volumes')) return null
       const body = { with_backups: form.isSet('backups'), dry_run: true }
-      const { effects } = await client.call('project.remove', { params: { name }, body })
+      const { effects, plan } = await client.call('project.remove', { params: { name }, body })
+      shownPlan = plan
       return `This will ${effects.join('; ')}.`
     },
     confirm: form => (form.isSet('volumes') ? name : null),
@@ -157,7 +159,7 @@ export function deleteProject({ name }: Project): Action {
         return client.call('project.delete', { params }).then(() => `Deleted project ${name}`)
       await client.call('project.remove', {
         params,
-        body: { with_backups: form.isSet('backups'), confirm: name },
+        body: { with_backups: form.isSet('backups'), confirm: name, accept: shownPlan },
       })
       return `Removing project ${name}`
     },

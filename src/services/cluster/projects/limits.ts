@@ -13,6 +13,7 @@ import {
 } from '../../../data/state.ts'
 import { createdId } from '../../../data/transaction.ts'
 import { writesBackupTask } from '../../../state/backup-queue.ts'
+import { projectIo } from '../../../state/documents/project-io.ts'
 import {
   keepsDeleted,
   type Project,
@@ -29,6 +30,7 @@ import {
   reservedBytes,
   volumesOfProject,
 } from './records.ts'
+import { refuseIfRemoving } from './removals.ts'
 
 /** What a command would add to a project, for one volume name. */
 interface Demand extends Partial<ProjectCounts> {
@@ -144,7 +146,7 @@ export function isLimitedByProjects(command: Command): boolean {
 
 /**
  * Checks a command against the limits of the projects.
- * @throws ShoalError `no_space` or `refused`.
+ * @throws ShoalError `no_space` or `refused`; `busy` for a volume that enters a project during its removal.
  */
 export function checkProjects(state: ClusterState, command: Command): void {
   for (const [project, added] of additionsOf(state, command)) {
@@ -165,6 +167,9 @@ function additionsOf(state: ClusterState, command: Command): Map<Project, Projec
   for (const demand of demandsOf(command, state)) {
     const project = projectOf(demand.name)
     if (!project) continue
+    // A project is suspended throughout its removal. No other one needs to conflict with the tasks.
+    if (demand.volumes && projectIo.get(state, project.prefix)?.suspended)
+      refuseIfRemoving(state, project.name)
     refuseOptions(state, project, demand)
     const added = countNames.filter(count => demand[count])
     if (added.length > 0 && !demand.isStored) refuseOutOfSpace(state, project)

@@ -1,5 +1,5 @@
-// The task that removes a project with everything in it. The project is suspended from its start, so
-// nothing is added meanwhile. No step can be undone: a cancellation leaves what has not been reached yet.
+// The task that removes a project with everything in it. From its start, the project is suspended and
+// accepts no volume (limits.ts). No step can be undone: a cancellation leaves what has not been reached yet.
 import { repeatAdvised, ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import {

@@ -1,10 +1,11 @@
 // Checks a request to remove a project with everything in it, says what that would destroy, and starts the
 // task (removal-task.ts).
+import { hash } from 'node:crypto'
 import { type Consequences, requireConfirmation } from '../../../common/confirmation.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { requireUpgrade } from '../../../data/level.ts'
-import { type ClusterState, peerName, snapshotsOf } from '../../../data/state.ts'
+import { type ClusterState, isIntact, peerName, snapshotsOf } from '../../../data/state.ts'
 import { projectIo } from '../../../state/documents/project-io.ts'
 import { findProject, type Project } from '../../../state/documents/projects.ts'
 import { newTaskId, startTask, tasksOfKind } from '../../../state/documents/tasks.ts'
@@ -20,6 +21,8 @@ import type { ProjectRemoval } from './removal-task.ts'
 export interface RemovalRequest {
   with_backups?: boolean
   confirm?: string
+  /** The `plan` of the dry run that the operator has seen. */
+  accept?: string
   dry_run?: boolean
 }
 
@@ -36,7 +39,7 @@ export class ProjectRemovals {
   /**
    * Suspends a project and starts its removal. The ID of the task is null for a dry run.
    * @throws ShoalError `not_found`; `confirmation_required`; `busy` or `refused` for an object that the
-   *   operator must end first.
+   *   operator must end first; `conflict` if the project no longer matches the accepted plan.
    */
   begin(name: string, request: RemovalRequest) {
     const { with_backups = false } = request
@@ -49,7 +52,8 @@ export class ProjectRemovals {
         effects: effectsOf(state, project, with_backups),
         confirmation: name,
       } satisfies Consequences
-      const reply = () => ({ task: request.dry_run ? null : id, ...consequences })
+      const plan = planOf(state, project, request.accept)
+      const reply = () => ({ task: request.dry_run ? null : id, plan, ...consequences })
       if (request.dry_run) return { writes: [], reply }
       requireConfirmation(consequences, request.confirm)
       const renamed = volumesOfProject(state, project)
@@ -131,6 +135,24 @@ function refuseObstacles(state: ClusterState, project: Project): void {
       'a join token grants the project',
       'revoke that token: shoal cluster token --list',
     )
+}
+
+/**
+ * Returns a digest of what the removal destroys. It omits the snapshots and the attachments, which
+ * schedules and backups change at any time.
+ * @throws ShoalError `conflict` if it differs from `accepted`.
+ */
+function planOf(state: ClusterState, project: Project, accepted: string | undefined): string {
+  const volumes = volumesOfProject(state, project).filter(isIntact)
+  const contents = { ...contentsOf(state, project, []), in_use: [] }
+  const described = [volumes.map(one => one.id), contents]
+  const plan = hash('sha256', JSON.stringify(described)).slice(0, 16)
+  if (accepted === undefined || accepted === plan) return plan
+  const message = `the content of project ${project.name} is not the one that you were shown`
+  throw new ShoalError('conflict', message, {
+    why: 'it has changed while you were asked; nothing was deleted',
+    next: 'start over, to see what it holds now',
+  })
 }
 
 function effectsOf(state: ClusterState, project: Project, withBackups: boolean): string[] {
