@@ -208,6 +208,15 @@ test('a project counts a volume that is created together with its settings', asy
   await failure(create({ name: 'lab-b', weight: 7 }), 'no_space')
 })
 
+test('a schedule that another request has just added is no change', async () => {
+  await create()
+  const body = { every_ms: 60_000, keep: [{ period_ms: 60_000, count: 1 }], lock_ms: null }
+  // The other request has not yet recorded what the volume is owed.
+  await fixture.services.schedules.add('db', body, true)
+  const reply = await fixture.api.call('schedule.add', { params, body: { ...body, replace: true } })
+  assert.is((reply as { changed?: boolean }).changed, false)
+})
+
 test('an increment is not added to a size that has changed meanwhile', async () => {
   await create()
   const resize = (size: number) =>

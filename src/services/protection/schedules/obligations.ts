@@ -5,6 +5,7 @@ import type { Static } from 'typebox'
 import { formatInterval } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import type { Loop, Loops } from '../../../common/loop.ts'
+import { watchChanges } from '../../../data/change-watch.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { Command, DocumentWrite } from '../../../data/command.ts'
 import { writeCommands, writesPerCommandMax } from '../../../data/documents.ts'
@@ -88,10 +89,8 @@ export class Obligations {
    */
   async recordAfter<T>(request: Promise<T>): Promise<T> {
     const result = await request
-    await this.#cluster
-      .state()
-      .then(state => this.#recordSome(state))
-      .catch(() => false)
+    // An equal request may have added the schedule, so this must not count as a change by this one.
+    await watchChanges(async () => this.#recordSome(await this.#cluster.state())).catch(() => false)
     return result
   }
 
