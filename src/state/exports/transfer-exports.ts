@@ -15,7 +15,8 @@ import {
 import { exportsOfVolume } from '../lookups.ts'
 
 /** The advice on how the operator ends the temporary export of a transfer. */
-export const transferAdvice = 'wait for the running send, receive or diff to end, or interrupt it'
+export const transferAdvice =
+  'wait for the running send, receive, diff or shrink to end, or interrupt it'
 
 /** Returns how to end the import or the stream that is filling a new volume, if one is. */
 export function importAdvice(volume: VolumeRecord): string | undefined {
@@ -48,8 +49,9 @@ export function refuseIfReceiving(state: ClusterState, volume: Pick<VolumeRecord
   refuseIfReserved(state, volume.id, name)
   const holder = peerName(state, found.peer)
   const advice = importAdvice(record)
-  const content = advice ? 'its content' : 'a snapshot'
-  throw new ShoalError('busy', `${name} is receiving ${content} on ${holder}`, {
+  // The export of a shrink looks like that of a stream.
+  const activity = advice ? 'is receiving its content' : 'is receiving a snapshot or being shrunk'
+  throw new ShoalError('busy', `${name} ${activity} on ${holder}`, {
     next: advice ?? 'wait until that command has ended, or interrupt it',
     data: { holder },
   })
