@@ -76,6 +76,7 @@ import type { Transfers } from '../services/volume/transfers/transfers.ts'
 import type { Volumes } from '../services/volume/volumes.ts'
 import type { ClientProcess } from '../state/documents/flagged-clients.ts'
 import type { Keys } from '../state/keys.ts'
+import type { VolumeInState } from '../state/lookups.ts'
 import type { Devices } from '../ublk/devices.ts'
 import type { Releases } from './releases.ts'
 import type { ClusterFiles } from './routes/cluster-file.ts'
@@ -117,7 +118,7 @@ export interface Services extends FloatingOperations {
   alertUrls: SealedUrls
   volumeSearch: VolumeSearch
   volumes: Volumes
-  shrink: (request: ShrinkRequest) => Promise<void>
+  shrink: (request: ShrinkRequest) => Promise<VolumeInState>
   spaceWatch: SpaceWatch
   scrubSchedule: ScrubSchedule
   compression: Compression

@@ -125,6 +125,12 @@ export function volumeWithId({ volumes }: ClusterState, id: number): VolumeRecor
   return lookUp(volumes, `volumes/${id}`, rows => bisect(rows, id))
 }
 
+/** A volume and the state that has it, for a reply. A later state may lack the volume. */
+export interface VolumeInState {
+  state: ClusterState
+  volume: VolumeRecord
+}
+
 /** Returns the exports of the volume or reader with this ID. */
 export function exportsOfVolume(state: ClusterState, id: number): ExportRecord[] {
   return rowsOf(state.exports, `exports/${id}`).filter(one => one.volume === id)

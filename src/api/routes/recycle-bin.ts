@@ -72,7 +72,7 @@ export const recycleBinRoutes = {
     async ({ services: { recycleBin, volumes }, caller, params, body }) => {
       // A restore sets the labels of the volume again.
       if (caller.prefix !== null) refuseSelectingLabels(caller, await recycleBin.show(params.name))
-      return volumes.show(await recycleBin.restore(params.name, body.name, body.thin))
+      return volumes.view(await recycleBin.restore(params.name, body.name, body.thin))
     },
   ),
   'volume.purge': define(

@@ -208,8 +208,8 @@ export const snapshotRoutes = {
     },
     async ({ services, params, query }) => {
       const options = { force: query.force === true, isDryRun: query.dry_run === true }
-      const space = await services.flattens.start(params.name, options)
-      return { ...(await services.volumes.show(params.name)), space }
+      const { space, ...started } = await services.flattens.start(params.name, options)
+      return { ...(await services.volumes.view(started)), space }
     },
   ),
   'schedule.list': define(

@@ -248,13 +248,13 @@ export const volumeRoutes = {
       reply: VolumeSchema,
     },
     async ({ services, params, body, signal }) => {
-      await services.shrink({
+      const shrunk = await services.shrink({
         name: params.name,
         size: body.size,
         force: body.force === true,
         signal,
       })
-      return services.volumes.show(params.name, false)
+      return services.volumes.view(shrunk, false)
     },
   ),
   'volume.rename': define(

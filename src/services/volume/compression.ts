@@ -6,9 +6,11 @@ import { untilCompressed } from '../../common/compression-wait.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { isCompressed, isEncrypted, pgsOf, placementsOf } from '../../data/state.ts'
-import { findVolume } from '../../state/lookups.ts'
+import type { Commit } from '../../data/transaction.ts'
+import { findVolume, type VolumeInState } from '../../state/lookups.ts'
 import { volumeById } from '../../state/sites.ts'
 import type { CompressionSchema } from './schemas.ts'
+import { usageOf } from './usage.ts'
 import { measuredUsage } from './volume-view.ts'
 
 const settlePollMs = 100
@@ -38,13 +40,16 @@ export class Compression {
   }
 
   async #request(name: string): Promise<CompressionView> {
-    await this.#cluster.change(state => {
+    const requested = await this.#cluster.change(state => {
       const volume = findVolume(state, name)
       checkCompressible({ compress: true, encrypt: isEncrypted(volume), thick: volume.is_thick })
       if (!isCompressed(volume)) throw notCompressed(name)
-      return { type: 'pack_volume', volume: volume.id }
+      return {
+        writes: { type: 'pack_volume', volume: volume.id },
+        reply: ({ state }: Commit) => ({ state, volume: findVolume(state, name) }),
+      }
     })
-    return this.show(name)
+    return this.#view(requested)
   }
 
   /**
@@ -81,15 +86,18 @@ export class Compression {
 
   async show(name: string): Promise<CompressionView> {
     const state = await this.#cluster.state()
-    const volume = findVolume(state, name)
-    const usage = await this.#cluster.data.request('volume.usage', { volume: volume.id })
-    const used = measuredUsage(state, volume, usage)
+    return this.#view({ state, volume: findVolume(state, name) })
+  }
+
+  async #view({ state, volume }: VolumeInState): Promise<CompressionView> {
+    const usage = await usageOf(this.#cluster.data, volume.id)
+    const used = usage && measuredUsage(state, volume, usage)
     const pgs = placementsOf(volume).flatMap(one => pgsOf(state, one.policy))
     const disks = [...new Set(pgs.flatMap(pg => pg.in_sync))].sort((a, b) => a - b)
-    const finished = (disk: number) => usage.compression?.[disk]?.finished_requests
+    const finished = (disk: number) => usage?.compression?.[disk]?.finished_requests
     const isPending = (disk: number) => (finished(disk) ?? Infinity) < volume.pack_requests
     return {
-      volume: name,
+      volume: volume.name,
       compressed: isCompressed(volume),
       used: used?.bytes ?? null,
       logical: used && (used.logical ?? used.bytes),

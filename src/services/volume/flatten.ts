@@ -7,7 +7,13 @@ import { formatSize } from '../../common/units.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Observations } from '../../data/presence.ts'
 import { type ClusterState, policyById, type VolumeRecord } from '../../data/state.ts'
-import { findVolume, type OwnedSnapshot, parentOf } from '../../state/lookups.ts'
+import type { Commit } from '../../data/transaction.ts'
+import {
+  findVolume,
+  type OwnedSnapshot,
+  parentOf,
+  type VolumeInState,
+} from '../../state/lookups.ts'
 import { type DiskSpaces, movementFullRatio } from '../cluster/capacity/disk-space.ts'
 import { roomUnder } from './conversions.ts'
 import { sparseFactor } from './row-estimate.ts'
@@ -38,20 +44,20 @@ export class Flattens {
   }
 
   /**
-   * Starts copying the parent's data into a clone. Idempotent. Returns the estimate, or null if
-   * the clone is flat already or some disks have not reported. A dry run only checks.
+   * Starts copying the parent's data into a clone. Idempotent. Returns the clone and the estimate, which
+   * is null if the clone is flat already or some disks have not reported. A dry run only checks.
    * @throws ShoalError `conflict` if the volume is no clone; `no_space` if the data may not fit,
    *   unless `force` is set.
    */
   async start(
     name: string,
     { force, isDryRun }: { force: boolean; isDryRun: boolean },
-  ): Promise<FlattenSpace | null> {
+  ): Promise<VolumeInState & { space: FlattenSpace | null }> {
     const state = await this.#cluster.state()
     const volume = findVolume(state, name)
     if (!volume.parent) {
       const wasClone = cloneSourceLabel in volume.labels
-      if (wasClone && !isDryRun) return null
+      if (wasClone && !isDryRun) return { state, volume, space: null }
       throw new ShoalError('conflict', `${name} is not a clone, or has been flattened already`, {
         next: 'list the clones of each snapshot: shoal snapshot list --all',
       })
@@ -59,12 +65,11 @@ export class Flattens {
     const space = await this.#estimate(state, volume)
     const isNew = !volume.parent.is_flattening
     if (isNew && !force && space && space.needed > space.available) throw doesNotFit(name, space)
-    if (!isDryRun)
-      await this.#cluster.change(now => ({
-        type: 'flatten_volume',
-        volume: findVolume(now, name).id,
-      }))
-    return space
+    if (isDryRun) return { state, volume, space }
+    return this.#cluster.change(now => ({
+      writes: { type: 'flatten_volume', volume: findVolume(now, name).id },
+      reply: ({ state }: Commit) => ({ state, volume: findVolume(state, name), space }),
+    }))
   }
 
   async #estimate(state: ClusterState, clone: VolumeRecord): Promise<FlattenSpace | null> {

@@ -18,7 +18,7 @@ import {
 } from '../../data/state.ts'
 import { volumeNamed } from '../../data/state-delta.ts'
 import { refuseIfAttached } from '../../state/exports/held-elsewhere.ts'
-import { findVolume, recycledNamed, volumeWithId } from '../../state/lookups.ts'
+import { findVolume, recycledNamed, type VolumeInState, volumeWithId } from '../../state/lookups.ts'
 import type { Capacity } from '../cluster/capacity/capacity.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
 import type { DeletedVolumeSchema } from './schemas.ts'
@@ -98,11 +98,11 @@ export class RecycleBin {
   }
 
   /**
-   * Takes a volume out of the bin, and returns its name: `wanted`, or by default its former one.
+   * Takes a volume out of the bin, under the name `wanted`, or by default its former one.
    * With `asThin`, a thick volume becomes thin.
    * @throws ShoalError `exists` if that name is taken; `no_space` if a thick volume does not fit.
    */
-  async restore(name: string, wanted: string | null, asThin = false): Promise<string> {
+  async restore(name: string, wanted: string | null, asThin = false): Promise<VolumeInState> {
     if (!asThin) await this.#refuseUnreservable(name)
     return this.#cluster.change(state => {
       const volume = findRecycled(state, name)
@@ -115,7 +115,7 @@ export class RecycleBin {
         writes: asThin
           ? [restore, { type: 'set_thick', volume: volume.id, is_thick: false }]
           : restore,
-        reply: () => to,
+        reply: ({ state }) => ({ state, volume: findVolume(state, to) }),
       }
     })
   }

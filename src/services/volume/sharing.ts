@@ -6,7 +6,7 @@ import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { attachmentOn, type ClusterState, peerName, type VolumeRecord } from '../../data/state.ts'
 import { refuseIfReceiving } from '../../state/exports/transfer-exports.ts'
-import { findVolume, volumeWithId } from '../../state/lookups.ts'
+import { findVolume, type VolumeInState, volumeWithId } from '../../state/lookups.ts'
 import { findPeer } from '../cluster/membership/peers.ts'
 
 /** Parameters of `shoal volume fence`. */
@@ -37,9 +37,14 @@ export function checkSharing(state: ClusterState, volume: VolumeRecord, shared: 
  * A fence that has already begun is awaited.
  * @throws ShoalError `conflict` if the peer has no attachment; `timeout` if writes may still land.
  */
-export async function fence(cluster: ClusterPort, name: string, request: FenceRequest) {
+export async function fence(
+  cluster: ClusterPort,
+  name: string,
+  request: FenceRequest,
+): Promise<VolumeInState> {
   const first = await cluster.state()
-  const { id } = findVolume(first, name)
+  const found = findVolume(first, name)
+  const { id } = found
   const peer = findPeer(first, request.peer)
   const wasAttached = await endAttachment(cluster, id, peer.id)
   const volume = (await cluster.state()).volumes.find(one => one.id === id)
@@ -52,6 +57,9 @@ export async function fence(cluster: ClusterPort, name: string, request: FenceRe
     })
   }
   await awaitFences(cluster, peer, request.timeout_ms, id)
+  const state = await cluster.state()
+  const fenced = volumeWithId(state, id)
+  return fenced ? { state, volume: fenced } : { state: first, volume: found }
 }
 
 /**

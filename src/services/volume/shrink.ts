@@ -6,9 +6,10 @@ import { ShoalError } from '../../common/errors.ts'
 import { formatExactSize, formatSize } from '../../common/units.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, SnapshotRecord, VolumeRecord } from '../../data/state.ts'
+import type { Commit } from '../../data/transaction.ts'
 import { contentOf, contentStartBytes } from '../../filesystems/content-size.ts'
 import { refuseIfAttached } from '../../state/exports/held-elsewhere.ts'
-import { findVolume, fullName, parentOf } from '../../state/lookups.ts'
+import { findVolume, fullName, parentOf, type VolumeInState } from '../../state/lookups.ts'
 import { backupSchedulesIn, jobBuildingOn, titleOf } from '../../state/schedules/records.ts'
 import { mergedStacks } from './snapshots/exclusive-space.ts'
 import { refuseIfConverting } from './snapshots/guards.ts'
@@ -34,10 +35,10 @@ export interface ShrinkRequest {
 export async function shrinkVolume(
   { cluster, transfers }: { cluster: ClusterPort; transfers: Pick<Transfers, 'findData'> },
   { name, size, force, signal }: ShrinkRequest,
-): Promise<void> {
+): Promise<VolumeInState> {
   const state = await cluster.state()
   const volume = findVolume(state, name)
-  if (checkSize(size, volume.block_size) === volume.size_bytes) return
+  if (checkSize(size, volume.block_size) === volume.size_bytes) return { state, volume }
   if (size > volume.size_bytes)
     throw new ShoalError('bad_request', `${name} is smaller than ${formatSize(size)}`, {
       next: 'omit --shrink',
@@ -66,9 +67,15 @@ export async function shrinkVolume(
       next: `make sure that it fits in ${formatExactSize(size)}, and add --force`,
     })
   }
-  await cluster.change(now => {
-    refuseLargerLayers(now, findVolume(now, name), size)
-    return { type: 'shrink_volume', volume: volume.id, size_bytes: size, generation }
+  return cluster.change(now => {
+    const current = findVolume(now, name)
+    if (current.id !== volume.id)
+      throw new ShoalError('not_found', `volume ${name} has just been renamed or deleted`)
+    refuseLargerLayers(now, current, size)
+    return {
+      writes: { type: 'shrink_volume', volume: volume.id, size_bytes: size, generation },
+      reply: ({ state }: Commit) => ({ state, volume: findVolume(state, name) }),
+    }
   })
 }
 

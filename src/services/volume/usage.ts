@@ -3,6 +3,7 @@
 
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
+import type { DataPort } from '../../data/client.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { VolumeUsages } from '../../data/protocol.ts'
 import type { ClusterState, VolumeRecord } from '../../data/state.ts'
@@ -103,4 +104,12 @@ export async function measureEach<V extends { id: number }, T>(
   }
   await Promise.all(Array.from({ length: concurrency }, work))
   return results
+}
+
+/** Asks the disks for the usage of a volume. Returns null if it has been deleted meanwhile. */
+export function usageOf(data: DataPort, volume: number) {
+  return data.request('volume.usage', { volume }).catch(thrown => {
+    if (thrown instanceof ShoalError && thrown.code === 'not_found') return null
+    throw thrown
+  })
 }

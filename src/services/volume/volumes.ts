@@ -41,7 +41,13 @@ import { releaseAdvice } from '../../state/exports/held-elsewhere.ts'
 import { refuseIfReceiving } from '../../state/exports/transfer-exports.ts'
 import { newKey } from '../../state/keys.ts'
 import { explainLock } from '../../state/locks.ts'
-import { exportsOfVolume, findIntactVolume, findVolume, volumeWithId } from '../../state/lookups.ts'
+import {
+  exportsOfVolume,
+  findIntactVolume,
+  findVolume,
+  type VolumeInState,
+  volumeWithId,
+} from '../../state/lookups.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
 import { feasibleCopies } from '../cluster/policies/default-policy.ts'
 import type { PresenceOf } from '../cluster/views.ts'
@@ -61,7 +67,7 @@ import { checkNewSettings, createVolumes, planSettings } from './settings.ts'
 import { type FenceRequest, fence } from './sharing.ts'
 import { measureSpace, type VolumeSpace } from './snapshots/exclusive-space.ts'
 import { refuseUnrecordedSalvage } from './unrecorded-salvage.ts'
-import type { MeasureVolumes } from './usage.ts'
+import { type MeasureVolumes, usageOf } from './usage.ts'
 import { measuredUsage, type VolumeView, volumeView, volumeViews } from './volume-view.ts'
 
 const sizeBytesMax = 2 ** 46
@@ -115,11 +121,13 @@ export class Volumes {
 
   async show(name: string, isMeasured = true): Promise<VolumeView> {
     const state = await this.#cluster.state()
-    const volume = findIntactVolume(state, name)
-    if (!isMeasured) return volumeView(state, volume, null, this.#presenceOf)
-    const usage = await this.#cluster.data.request('volume.usage', { volume: name })
-    const used = measuredUsage(state, volume, usage)
-    return volumeView(state, volume, used, this.#presenceOf)
+    return this.view({ state, volume: findIntactVolume(state, name) }, isMeasured)
+  }
+
+  /** Describes a volume as it was in a state, such as the one that a change has left. */
+  async view({ state, volume }: VolumeInState, isMeasured = true): Promise<VolumeView> {
+    const usage = isMeasured ? await usageOf(this.#cluster.data, volume.id) : null
+    return volumeView(state, volume, usage && measuredUsage(state, volume, usage), this.#presenceOf)
   }
 
   /**
@@ -246,8 +254,7 @@ export class Volumes {
 
   /** Ends a peer's use of a volume. `fence` in ./sharing.ts has the details. */
   async fence(name: string, request: FenceRequest): Promise<VolumeView> {
-    await fence(this.#cluster, name, request)
-    return this.#find(name)
+    return this.view(await fence(this.#cluster, name, request), false)
   }
 
   /**

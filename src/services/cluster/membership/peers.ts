@@ -17,6 +17,7 @@ import {
   isInMaintenance,
   type PeerRecord,
 } from '../../../data/state.ts'
+import type { Commit } from '../../../data/transaction.ts'
 import { releaseAdvice } from '../../../state/exports/held-elsewhere.ts'
 import { isStrandedReader, readerRelease } from '../../../state/exports/readers.ts'
 import { countReplicas, describeLoss } from '../../../state/holdings.ts'
@@ -186,15 +187,16 @@ export class Peers {
    */
   async maintenance(name: string, forMs: number, force = false): Promise<PeerView> {
     const nowMs = await this.#cluster.nowMs()
-    await this.#cluster.change(async state => {
+    const after = await this.#cluster.change(async state => {
       const peer = findPeer(state, name)
       // A peer that is down already can do no further harm by stopping.
       const isChecked =
         forMs > 0 && !force && !isInMaintenance(peer, nowMs) && peer.state !== 'down'
       if (isChecked) await this.#refuseUnsafeStop(peer, nowMs)
-      return updatePeer(peer.id, { maintenance_until_ms: forMs === 0 ? 0 : nowMs + forMs })
+      const writes = updatePeer(peer.id, { maintenance_until_ms: forMs === 0 ? 0 : nowMs + forMs })
+      return { writes, reply: (commit: Commit) => commit.state }
     })
-    return this.show(name)
+    return this.#view(after, findPeer(after, name))
   }
 
   async #refuseUnsafeStop(peer: PeerRecord, nowMs: number): Promise<void> {

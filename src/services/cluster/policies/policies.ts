@@ -16,10 +16,11 @@ import {
   type ClusterState,
   type FailureDomain,
   type PolicyRecord,
+  policyById,
   type Redundancy,
   usesPolicy,
 } from '../../../data/state.ts'
-import { createdId } from '../../../data/transaction.ts'
+import { type Commit, createdId } from '../../../data/transaction.ts'
 import { nextBatch } from '../../../placement/index.ts'
 import {
   recordedClass,
@@ -154,15 +155,19 @@ export class Policies {
       const view = policyView(draft, findPolicy(draft, name))
       return { ...view, settings: { ...view.settings, ...settings } }
     }
-    await this.#cluster.change(now => [
-      ...(replaces === undefined ? [] : deletionOf(now, replaces)),
-      { type: 'create_policy', policy: record },
-      ...completionOf(createdId, rules, follows_disks, isAutomatic),
-      ...storeClassRule(now, createdId, wanted.class),
-      ...policyStore.initialize(now, createdId, settings),
-    ])
-    await this.#place(name)
-    return this.show(name)
+    const created = await this.#cluster.change(now => ({
+      writes: [
+        ...(replaces === undefined ? [] : deletionOf(now, replaces)),
+        { type: 'create_policy', policy: record },
+        ...completionOf(createdId, rules, follows_disks, isAutomatic),
+        ...storeClassRule(now, createdId, wanted.class),
+        ...policyStore.initialize(now, createdId, settings),
+      ],
+      reply: (commit: Commit) => commit.state,
+    }))
+    const { id } = findPolicy(created, name)
+    const after = (await this.#place(id)) ?? created
+    return this.#view(after, policyById(after, id))
   }
 
   /**
@@ -189,14 +194,18 @@ export class Policies {
     })
   }
 
-  /** Commits the first PG table, unless the leader's reconciler has already done so. */
-  async #place(name: string): Promise<void> {
-    await this.#cluster.change(async state => {
-      const policy = findPolicy(state, name).id
-      const changes = await firstRows(state, policy)
-      if (changes.length === 0) return []
+  /**
+   * Commits the first PG table, unless the leader's reconciler has already done so. Returns the state
+   * after that, or null if the policy has been deleted.
+   */
+  async #place(policy: number): Promise<ClusterState | null> {
+    return this.#cluster.change(async state => {
+      const exists = state.policies.some(one => one.id === policy)
+      const reply = (commit: Commit) => (exists ? commit.state : null)
+      const changes = exists ? await firstRows(state, policy) : []
+      if (changes.length === 0) return { writes: [], reply }
       const basis = { expected_map_epoch: state.map_epoch, algorithm_version: algorithmVersion }
-      return { type: 'set_pg_table', policy, ...basis, changes }
+      return { writes: { type: 'set_pg_table', policy, ...basis, changes }, reply }
     })
   }
 }

@@ -8,6 +8,7 @@ import { refuseUnfinishedImport } from '../../../common/unfinished-imports.ts'
 import type { Command, MirrorStep } from '../../../data/command.ts'
 import type { ClusterState, MirrorRecord, VolumeRecord } from '../../../data/state.ts'
 import { isEncrypted } from '../../../data/state.ts'
+import type { Commit, Decide, Writes } from '../../../data/transaction.ts'
 import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
 import { refuseIfReceiving } from '../../../state/exports/transfer-exports.ts'
 import { findVolume } from '../../../state/lookups.ts'
@@ -99,7 +100,7 @@ export class Mirrors {
       volumes: { role: 'primary', volumes: ids },
       settings: { every_ms, limit, keep: defaultRetention, is_paused: false },
     }
-    await cluster.change(now => {
+    return this.#change(name, now => {
       for (const one of wanted.volumes) findVolume(now, one)
       findRemote(now, wanted.remote)
       refuseUnavailable(
@@ -113,7 +114,6 @@ export class Mirrors {
         creation,
       ]
     })
-    return this.show(name)
   }
 
   async list(): Promise<MirrorView[]> {
@@ -129,7 +129,7 @@ export class Mirrors {
 
   async set(name: string, changes: MirrorChanges): Promise<MirrorView> {
     const keep = changes.keep?.map((tier): [number, number] => [tier.period_ms, tier.count])
-    await this.#context.cluster.change(async () => {
+    return this.#change(name, async () => {
       const { state, mirror } = await this.#find(name)
       const old = mirror.settings
       const settings = {
@@ -143,7 +143,6 @@ export class Mirrors {
       const acceptance = decrypt === undefined ? [] : [setDecrypt(state, mirror.volumes, decrypt)]
       return [stepOf(mirror, { step: 'configure', settings }), ...acceptance]
     })
-    return this.show(name)
   }
 
   /**
@@ -197,7 +196,7 @@ export class Mirrors {
    * @throws ShoalError `would_lose_data` unless it was handed over or `force` is set.
    */
   async promote(name: string, force: boolean): Promise<MirrorView> {
-    await this.#context.cluster.change(async () => {
+    return this.#change(name, async () => {
       const { mirror } = await this.#find(name)
       const { role, base, is_handed_over } = mirror.state
       if (role === 'primary') return []
@@ -218,7 +217,6 @@ export class Mirrors {
       }
       return [stepOf(mirror, { step: 'promote', force }), stepOf(mirror, { step: 'request' })]
     })
-    return this.show(name)
   }
 
   /**
@@ -255,11 +253,21 @@ export class Mirrors {
     name: string,
     decide: (mirror: MirrorRecord, state: ClusterState) => MirrorStep | MirrorStep[] | null,
   ): Promise<MirrorView> {
-    await this.#context.cluster.change(async () => {
+    return this.#change(name, async () => {
       const { state, mirror } = await this.#find(name)
       return [decide(mirror, state) ?? []].flat().map(step => stepOf(mirror, step))
     })
-    return this.show(name)
+  }
+
+  /** Commits a change, and returns the mirror as that has left it. */
+  async #change(name: string, decide: Decide<Writes>): Promise<MirrorView> {
+    const { cluster } = this.#context
+    const state = await cluster.change(async now => ({
+      writes: await decide(now),
+      reply: (commit: Commit) => commit.state,
+    }))
+    const mirror = state.sites.mirrors.find(one => one.name === name)!
+    return mirrorView(state, mirror, await cluster.nowMs())
   }
 
   async #find(name: string) {

@@ -115,7 +115,12 @@ export class Transfers {
    * and its first `startBytes`. The result stays true while the volume has the returned generation.
    * @throws ShoalError `busy` if the volume is attached or exported meanwhile.
    */
-  findData(volume: number, offset: number, startBytes: number, signal: AbortSignal) {
+  findData(
+    volume: number,
+    offset: number,
+    startBytes: number,
+    signal: AbortSignal,
+  ): Promise<{ offset: number | null; start: Buffer; generation: number }> {
     return this.sessions.run(signal, async id => {
       const lock = await this.sessions.export(id, volume)
       const locked = await this.#ownedVolume(id, lock)
