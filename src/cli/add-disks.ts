@@ -3,6 +3,7 @@
 import type { ApiClient, CallInput } from '../api/client.ts'
 import type { Reply } from '../api/contract.ts'
 import { defaults } from '../common/defaults.ts'
+import { disksOnDriveOf } from '../common/drive-labels.ts'
 import { formatSize } from '../common/units.ts'
 import { withFileProgress } from './file-progress.ts'
 import { type Forecast, formatConsequences } from './format/placement.ts'
@@ -12,9 +13,15 @@ export type NewDisk = NonNullable<CallInput<'disk.add'>['body']>
 /** A disk as the API shows it. */
 export type Disk = Reply<'disk.add'>
 
-/** Adds a disk and shows its progress. A new file is written in full, which can take a long time. */
-export function addDisk(api: ApiClient, body: NewDisk): Promise<Disk> {
-  return withFileProgress(api, body.path, api.call('disk.add', { body }))
+/**
+ * Adds a disk and shows its progress. A new file is written in full, which can take a long time.
+ * Returns the disk, or all disks into which its drive was divided.
+ */
+export async function addDisk(api: ApiClient, body: NewDisk): Promise<Disk[]> {
+  const first = await withFileProgress(api, body.path, api.call('disk.add', { body }))
+  if (first.path === body.path || body.existing) return [first]
+  const all = await api.call('disk.list')
+  return disksOnDriveOf(all, all.find(one => one.id === first.id)!)
 }
 
 /** Formats the line that reports a new disk. */

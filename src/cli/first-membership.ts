@@ -158,12 +158,12 @@ export async function addFirstDisks(
         next: `see all effects, and then add it: shoal disk add ${shellQuote(path)}${flags} --dry-run`,
       })
     }
-    const one = await addDisk(api, disk).catch(thrown => {
+    const added = await addDisk(api, disk).catch(thrown => {
       note('this peer is now a member; add its remaining disks with: shoal disk add DEV')
       throw thrown
     })
-    note(formatAddedDisk(one))
-    disks.push(one)
+    for (const one of added) note(formatAddedDisk(one))
+    disks.push(...added)
     forecast = plan && startingFrom(forecast, plan)
   }
   if (disks.length > 0) await ensureDefaultPolicy(api, note)

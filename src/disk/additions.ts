@@ -13,6 +13,7 @@ import type { LocalDisk } from '../data/protocol.ts'
 import { type DiskClass, peerName } from '../data/state.ts'
 import { hasDiverged } from '../state/documents/tie-break.ts'
 import { newKey } from '../state/keys.ts'
+import { defaultStores } from './default-stores.ts'
 import type { DiskView } from './disk-view.ts'
 import { removeDivision } from './divided-drive.ts'
 import { type Drives, logLabelAt } from './drives.ts'
@@ -27,7 +28,7 @@ import {
 } from './known-disks.ts'
 import { diskOfStore, type NewDisk, type NewDiskChecks, ownDiskError } from './new-disk-checks.ts'
 import { divideDrive } from './partitioning.ts'
-import { classOfPath, requireDirectory } from './path-checks.ts'
+import { classOfPath, requireAbsolute, requireDirectory } from './path-checks.ts'
 
 /**
  * The codes of the errors after which it is certain that a disk has not been added. After other
@@ -76,6 +77,19 @@ export class DiskAdditions {
     this.#cluster = cluster
     this.#checks = checks
     this.#init = init
+  }
+
+  /**
+   * Returns the request with the number of stores that suits the drive, unless it has one. A failed
+   * disk at the path is rebuilt as it was.
+   */
+  async withDefaultStores(wanted: NewDisk): Promise<NewDisk> {
+    const { path, stores, size, log, existing } = wanted
+    if (stores !== undefined || size !== null || log !== undefined || existing) return wanted
+    requireAbsolute(path)
+    const count = await defaultStores(path, wanted.class)
+    if (count === 1 || (await this.#checks.closedDiskFor(wanted))) return wanted
+    return { ...wanted, stores: count }
   }
 
   /**

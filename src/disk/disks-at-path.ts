@@ -5,11 +5,15 @@ import { storesMax } from '../common/disk-size.ts'
 import { partitionsOf } from '../common/drive-labels.ts'
 import { responds } from '../common/os/unresponsive.ts'
 import type { DiskView } from './disk-view.ts'
+import { ownPartitionsOf } from './divided-drive.ts'
 
 /** A failed disk does not count, because its path may lead to its replacement. */
 const serviceStates = ['in', 'opening', 'draining']
 
-/** Returns those of this peer's disks that are in service at `path`, or with `isDivided` on its partitions. */
+/**
+ * Returns those of this peer's disks that are in service at `path`, or into which Shoal has divided it.
+ * With `isDivided`, the disks on any other partitions count too.
+ */
 export async function disksAtPath(
   own: readonly DiskView[],
   path: string,
@@ -18,8 +22,11 @@ export async function disksAtPath(
   const serving = own.filter(one => serviceStates.includes(one.state))
   const paths = await Promise.all(serving.map(one => resolve(one.path)))
   const device = await resolve(path)
-  const wanted = [device, ...(isDivided ? partitionsOf(device, storesMax) : [])]
-  return serving.filter((_, at) => wanted.includes(paths[at]!))
+  const at = (wanted: readonly string[]) => serving.filter((_, i) => wanted.includes(paths[i]!))
+  const onPartitions = at(partitionsOf(device, storesMax))
+  const countsPartitions =
+    isDivided || (onPartitions.length > 0 && (await ownPartitionsOf(device).catch(() => null)))
+  return [...at([device]), ...(countsPartitions ? onPartitions : [])]
 }
 
 async function resolve(link: string): Promise<string> {

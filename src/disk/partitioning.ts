@@ -1,4 +1,4 @@
-// Divides a drive into equal partitions with sfdisk, for `shoal disk add --stores`. Each store has
+// Divides a drive into equal partitions with sfdisk, for `shoal disk add`. Each store has
 // one thread, so several let a fast drive use several cores. `Disks` checks first that the drive
 // may be overwritten.
 import { readFile, realpath } from 'node:fs/promises'
@@ -27,15 +27,26 @@ export function partitionScript(size: number, count: number): string {
   return ['label: gpt', ...lines, ''].join('\n')
 }
 
-/**
- * Returns the size of the drive at `path` in bytes.
- * @throws ShoalError `bad_request` unless the kernel can partition it.
- */
-async function requireWholeDrive(path: string): Promise<number> {
+/** Returns the size of the drive at `path` in bytes, or null unless the kernel can partition it. */
+export async function sizeOfWholeDrive(path: string): Promise<number | null> {
   const [top] = (await statDisk(path))?.isBlockDevice() ? await layersOf(path) : []
   const range =
     top && (await readFile(`/sys/block/${basename(top.path)}/ext_range`, 'utf8').catch(() => ''))
-  if (top && Number(range) > 1) return top.end
+  return top && Number(range) > 1 ? top.end : null
+}
+
+/** Returns whether sfdisk is installed, and new partitions appear in /dev. In a container they may not. */
+export async function canDivide(): Promise<boolean> {
+  const mounts = await readFile('/proc/self/mounts', 'utf8')
+  const topmost = mounts.split('\n').findLast(line => line.split(' ')[1] === '/dev')
+  if (topmost?.split(' ')[2] !== 'devtmpfs') return false
+  return typeof (await runBounded('sfdisk', ['--version'], sfdiskMs)) !== 'string'
+}
+
+/** Like `sizeOfWholeDrive`. @throws ShoalError `bad_request` instead of returning null. */
+async function requireWholeDrive(path: string): Promise<number> {
+  const size = await sizeOfWholeDrive(path)
+  if (size !== null) return size
   throw new ShoalError('bad_request', `${path} cannot be divided into stores`, {
     why: 'it is not a whole drive that the kernel can partition',
     next: 'give a drive, such as /dev/nvme1n1; or create several partitions or logical volumes, and add each',

@@ -76,7 +76,8 @@ export const BlockDeviceSchema = Model('BlockDevice', {
 export const StoreCount = Type.Integer({
   minimum: 1,
   maximum: storesMax,
-  description: 'divide the drive into this many partitions, and add each as a disk',
+  description:
+    'divide the drive into this many partitions, and add each as a disk; by default up to 4 for an NVMe drive, if the peer has cores to spare',
 })
 
 /** The schema of the request field that extends an operation on a disk to all disks on its drive. */

@@ -55,7 +55,9 @@ export const diskRoutes = {
       summary: 'List the disks in service that this peer has at a path, which may be a link',
       query: Type.Object({
         path: Name,
-        divided: Type.Optional(Type.Boolean({ description: 'include those on its partitions' })),
+        divided: Type.Optional(
+          Type.Boolean({ description: 'include those on partitions that Shoal has not created' }),
+        ),
       }),
       reply: Type.Array(DiskSchema),
     },
@@ -113,11 +115,12 @@ export const diskRoutes = {
     },
     async ({ services, caller, body, acceptsRisks }) => {
       requireLocalCaller({ caller, services }, 'adding a disk')
+      const wanted = await services.disks.additions.withDefaultStores(body)
       // A disk with data may be what a recovery waits for.
       await checkRisks(acceptsRisks || body.existing === true, async () =>
-        services.placement.preview(await services.disks.additions.plan(body), null),
+        services.placement.preview(await services.disks.additions.plan(wanted), null),
       )
-      return services.disks.additions.add(body)
+      return services.disks.additions.add(wanted)
     },
   ),
   'disk.replace': define(

@@ -232,7 +232,9 @@ export const placementRoutes = {
       requireRole(caller, 'admin', 'inspecting a path')
       requireLocalCaller({ caller, services }, 'adding a disk')
       return services.placement.preview(
-        await services.disks.additions.plan(change),
+        await services.disks.additions.plan(
+          await services.disks.additions.withDefaultStores(change),
+        ),
         bytes_per_second,
       )
     },

@@ -11,7 +11,6 @@ import { ChangeCommand, changeFlags, describeRisks, tryForecast } from '../../cl
 import { withTargetFlags } from '../../cli/errors/target-flags.ts'
 import { differentError, ifAbsentFlag } from '../../cli/repeatable.ts'
 import { storesMax } from '../../common/disk-size.ts'
-import { disksOnDriveOf } from '../../common/drive-labels.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { parseSize } from '../../common/units.ts'
 
@@ -48,7 +47,8 @@ export default class DiskAdd extends ChangeCommand {
       options: ['nvme', 'ssd', 'hdd'],
     }),
     stores: Flags.integer({
-      description: 'divide a fast drive into this many disks, so that it can use as many cores',
+      description:
+        'divide a fast drive into this many disks, so that it can use as many cores (default: up to 4 for an NVMe drive, if the peer has cores to spare)',
       exclusive: ['size', 'log', 'existing'],
       min: 1,
       max: storesMax,
@@ -91,7 +91,7 @@ export default class DiskAdd extends ChangeCommand {
     if (present[0]) {
       requireEqual(present, args.path, flags)
       const ids = present.map(one => one.id)
-      const stores = flags.stores !== undefined && { stores: ids }
+      const stores = (flags.stores !== undefined || ids.length > 1) && { stores: ids }
       const text = `${args.path} is ${ids.length > 1 ? 'the disks' : 'disk'} ${ids.join(', ')}`
       return this.print(flags.json, { ...present[0], ...stores, changed: false }, () => text)
     }
@@ -109,15 +109,14 @@ export default class DiskAdd extends ChangeCommand {
     const actions = flags.existing ? [] : risks
     if (flags.wipe) actions.unshift(`destroy the contents of ${args.path}${log}${where}`)
     if (actions.length > 0) await this.confirmDestructive(actions.join('; '), args.path, flags)
-    const disk = await addDisk(api, {
+    const added = await addDisk(api, {
       ...wanted,
       ...(flags['allow-data-loss'] && { allow_data_loss: true }),
       ...(flags.existing && flags.confirm !== undefined && { from_peer: flags.confirm }),
     }).catch(rethrow)
-    const all = flags.stores === undefined ? [disk] : await api.call('disk.list')
-    const added = disksOnDriveOf(all, all.find(one => one.id === disk.id)!)
-    const stores = flags.stores !== undefined && { stores: added.map(one => one.id) }
-    this.print(flags.json, { ...disk, ...stores, changed: true }, () =>
+    const hasStores = flags.stores !== undefined || added.length > 1
+    const stores = hasStores && { stores: added.map(one => one.id) }
+    this.print(flags.json, { ...added[0], ...stores, changed: true }, () =>
       added.map(formatAddedDisk).join('\n'),
     )
     for (const line of formatAdditionConsequences(plan)) this.note(line)
@@ -130,9 +129,9 @@ export default class DiskAdd extends ChangeCommand {
 function requireEqual(
   present: readonly Disk[],
   path: string,
-  { stores = 1, encrypt }: { stores?: number | undefined; encrypt?: boolean | undefined },
+  { stores, encrypt }: { stores?: number | undefined; encrypt?: boolean | undefined },
 ): void {
-  if (present.length !== stores) throw differentError(path, 'stores')
+  if (stores !== undefined && present.length !== stores) throw differentError(path, 'stores')
   const plain = present.find(one => !one.encrypted)
   if (encrypt && plain) throw differentError(`disk ${plain.id}`, 'encryption')
 }

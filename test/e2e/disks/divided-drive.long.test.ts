@@ -1,8 +1,9 @@
 // Follows a drive that `disk add --stores` has divided, through a repeated command, its growth and its reuse.
-import { readFileSync, symlinkSync } from 'node:fs'
+import { readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { envName } from '../../../src/common/config.ts'
 import { exitCode } from '../../../src/common/exit-code.ts'
 import { before } from '../../helpers/before.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
@@ -104,6 +105,35 @@ test('the whole drive is erased only if each of its partitions may be', async ()
   await site.run(erase)
   assert.ok(readFileSync(image).equals(Buffer.alloc(258 * MiB)))
   assert.is((await tool('lsblk', '--noheadings', '--output', 'TYPE', drive)).trim(), 'loop')
+})
+
+test('a server with many cores divides a fast drive by itself, once', async () => {
+  const large = new Site()
+  const manyCores = join(site.dir, 'many-cores.cjs')
+  writeFileSync(manyCores, `require('node:os').availableParallelism = () => 256`)
+  const earlier = { ...process.env }
+  const settings = { NODE_OPTIONS: `--require ${manyCores}`, [envName('data.io_threads')]: '1' }
+  Object.assign(process.env, settings)
+  const attach = async (name: string) => {
+    await tool('truncate', '--size', '130G', join(site.dir, name))
+    return loops.attach(join(site.dir, name), '--partscan')
+  }
+  try {
+    await large.up('--peers', '1', '--disk-size', '128MiB', '--no-volume')
+    const [fast, whole, slow] = [await attach('fast'), await attach('whole'), await attach('slow')]
+    const add = `disk add ${fast} --class nvme --if-absent`
+    assert.match(await large.run(add), `added disk 3: ${fast}p2`)
+    assert.match(await large.run(add), 'is the disks 2, 3')
+    assert.match(await large.run(`${add} --stores 1`, exitCode.conflict), 'stores')
+    await large.run(`disk add ${whole} --class nvme --stores 1`)
+    await large.run(`disk add ${slow} --class ssd`)
+    const paths = (await large.api.call('disk.list')).map(one => one.path)
+    assert.equal(paths.slice(1), [`${fast}p1`, `${fast}p2`, whole, slow])
+  } finally {
+    for (const name of Object.keys(settings)) delete process.env[name]
+    Object.assign(process.env, earlier)
+    await large.down()
+  }
 })
 
 test.run()

@@ -2,6 +2,7 @@
 import { test } from 'uvu'
 import * as assert from 'uvu/assert'
 import { unknownHealth } from '../../../src/common/disk-health.ts'
+import { storesFor } from '../../../src/disk/default-stores.ts'
 import { devicesOf, planDriveLabels, planLogLabels } from '../../../src/disk/drives.ts'
 import { partitionScript } from '../../../src/disk/partitioning.ts'
 import { smartFindings } from '../../../src/services/cluster/disks/smart-findings.ts'
@@ -71,6 +72,14 @@ test('a failing drive is reported once, with the command for all its disks', () 
 
 test('a drive is not divided into stores that are too small', () => {
   assert.throws(() => partitionScript(32 * 2 ** 20, 4), /too small/)
+})
+
+test('the fast drives of a large server share half of its cores by default', () => {
+  const stores = (gib: number, cores: number, fastDrives: number) =>
+    storesFor(gib * 2 ** 30, { cores, fastDrives })
+  assert.equal([stores(4000, 7, 1), stores(4000, 8, 2), stores(4000, 32, 5)], [1, 2, 3])
+  assert.equal([stores(4000, 128, 2), stores(4000, 32, 24), stores(4000, 8, 0)], [4, 1, 4])
+  assert.equal([stores(1, 64, 1), stores(127, 64, 1), stores(128, 64, 1)], [1, 1, 2])
 })
 
 test.run()
