@@ -24,6 +24,8 @@ pub enum Mutant {
     WriterUnrecorded,
     /// A waiting host becomes the writer although the previous one has written meanwhile (rule C11).
     OvertakenWriterWaits,
+    /// A lane may copy from or to a client's memory after its request has ended (rule L10).
+    LoanNotRecalled,
 }
 
 #[cfg(test)]

@@ -45,8 +45,8 @@ fn main() -> Result<(), Box<dyn Error>> {
             };
             let bytes = if request.has_data() { request.len as usize } else { 0 };
             match request.op {
-                Op::Read => queue.copy_to_request(request.tag, 0, &zeros[..bytes])?,
-                Op::Write => queue.copy_from_request(request.tag, &mut sink[..bytes])?,
+                Op::Read => queue.data(request.tag).copy_to_request(0, &zeros[..bytes])?,
+                Op::Write => queue.data(request.tag).copy_from_request(&mut sink[..bytes])?,
                 Op::Flush | Op::Discard | Op::WriteZeroes { .. } => {}
             }
             push(&mut ring, request.tag, queue.commit(request.tag, Ok(bytes as u32)));

@@ -11,6 +11,8 @@ use crate::device_spec::DeviceSpec;
 use crate::request::Limits;
 
 /// An open ublk character device, with the limits that its requests are checked against.
+// Lanes read it while its queues' thread counts references, which must be in another cache line.
+#[repr(align(64))]
 pub struct Device {
     file: File,
     info: DeviceInfo,

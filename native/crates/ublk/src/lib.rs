@@ -33,7 +33,7 @@ pub use device_dir::DeviceDir;
 pub use device_info::{DeviceInfo, DeviceState, Features, OwnerTag};
 pub use device_record::{DeviceRecord, RecordError};
 pub use device_spec::{DeviceSpec, SpecError};
-pub use queue::{Event, Queue};
+pub use queue::{Event, Queue, RequestData};
 pub use recovery::RecoveryStart;
 pub use request::{Op, Request};
 pub use verdict::{Verdict, classify};

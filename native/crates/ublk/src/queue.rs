@@ -18,6 +18,7 @@ use crate::request::{Limits, Request};
 
 mod data;
 mod descriptors;
+pub use data::RequestData;
 use descriptors::Descriptors;
 
 /// The server's side of one ublk queue.

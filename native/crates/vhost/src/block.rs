@@ -7,7 +7,7 @@ use shoal_types::buffer::BufferPool;
 
 use crate::memory::GuestMemory;
 use crate::queue::{Buffer, Chain, QUEUES_MAX};
-use crate::{Result, field, require};
+use crate::{LentPiece, Result, field, require};
 
 const SECTOR_BYTES: u64 = 512;
 const HEADER_BYTES: u64 = 16;
@@ -122,6 +122,22 @@ pub enum Part<'a> {
     Zeros(usize),
 }
 
+impl Part<'_> {
+    pub(crate) fn bytes(self) -> usize {
+        match self {
+            Self::Data(data) => data.len(),
+            Self::Zeros(len) => len,
+        }
+    }
+
+    pub(crate) fn split_at(self, count: usize) -> (Self, Self) {
+        match self {
+            Self::Data(data) => (Self::Data(&data[..count]), Self::Data(&data[count..])),
+            Self::Zeros(len) => (Self::Zeros(count), Self::Zeros(len - count)),
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
     Ok = 0,
@@ -234,6 +250,32 @@ impl Request {
         Ok(buffer.freeze().slice(lead..))
     }
 
+    /// Returns the next piece without copying its data. Returns `None` if it has less than a block of
+    /// data, because such writes may be merged (rule V13).
+    pub fn lend(&self, guest: &GuestMemory) -> Result<Option<LentPiece>> {
+        let len = self.piece_bytes();
+        if len < BLOCK_BYTES as u64 {
+            return Ok(None);
+        }
+        let buffers = match self.kind {
+            WRITE => ranges(self.chain.readable(), HEADER_BYTES + self.done, len),
+            _ => ranges(self.chain.writable(), self.done, len),
+        };
+        LentPiece::new(self.offset + self.done, self.kind == WRITE, buffers, guest).map(Some)
+    }
+
+    /// Like [`Self::advance`], for a lent piece whose data has been copied.
+    pub fn advance_lent(&mut self, guest: &GuestMemory) -> Result<bool> {
+        let len = self.piece_bytes();
+        if self.kind == READ {
+            for (address, count) in ranges(self.chain.writable(), self.done, len) {
+                guest.mark(address, count)?;
+            }
+        }
+        self.done += len;
+        Ok(self.done == self.len)
+    }
+
     /// Accepts the result of a piece, and returns whether it was the last.
     pub fn advance<'a>(
         &mut self,
@@ -256,10 +298,7 @@ impl Request {
 
     /// Appends to the data that the guest receives.
     fn fill(&mut self, part: Part, guest: &GuestMemory) -> Result<()> {
-        let len = match part {
-            Part::Data(data) => data.len(),
-            Part::Zeros(len) => len,
-        };
+        let len = part.bytes();
         let mut copied = 0;
         for (address, count) in ranges(self.chain.writable(), self.done, len as u64) {
             match part {

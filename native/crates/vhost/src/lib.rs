@@ -10,6 +10,7 @@
 mod block;
 mod device;
 mod in_flight;
+mod lent;
 mod mapping;
 mod memory;
 mod message;
@@ -22,6 +23,7 @@ mod tests;
 
 pub use block::{Attachment, Disk, Part, Work};
 pub use device::{Device, Output, Step};
+pub use lent::LentPiece;
 pub use message::{Inbox, Message};
 
 /// Something that a client or its guest must not do. The caller closes the connection.

@@ -6,15 +6,16 @@
 use std::cell::Cell;
 use std::ffi::c_void;
 use std::fs::File;
+use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::sync::OnceLock;
-use std::sync::atomic::{Ordering, compiler_fence};
+use std::sync::atomic::{AtomicBool, Ordering, compiler_fence, fence};
 use std::{io, mem, ptr, thread};
 
 use vm_memory::{VolatileMemoryError, VolatileSlice};
 
-use crate::{Result, Violation, require};
+use crate::{Part, Result, Violation, require};
 
 /// The largest mapping that an I/O thread removes itself. If the client has exited, the removal
 /// frees all of its memory, which can take seconds, so another thread removes larger ones.
@@ -31,8 +32,6 @@ struct Pages {
 }
 
 impl Pages {
-    const NONE: Self = Self { start: 0, bytes: 0, page_bytes: 1 };
-
     fn unmap(self) {
         // SAFETY: the range is that of a `Mapping` which has been dropped.
         unsafe { libc::munmap(self.start as *mut c_void, self.bytes) };
@@ -40,21 +39,23 @@ impl Pages {
 }
 
 thread_local! {
-    /// The mapping that this thread is accessing.
-    static ACCESSED: Cell<Pages> = const { Cell::new(Pages::NONE) };
-    static HAS_FAULTED: Cell<bool> = const { Cell::new(false) };
+    /// The mapping that this thread is accessing, or null.
+    static ACCESSED: Cell<*const Mapping> = const { Cell::new(ptr::null()) };
 }
 
 static PREVIOUS_HANDLER: OnceLock<libc::sigaction> = OnceLock::new();
 
 /// A part of a file that the client can change at any time.
+// Lanes read it while its client's thread counts references, which must be in another cache line.
+#[repr(align(64))]
 pub struct Mapping {
     pages: Pages,
     /// The number of bytes between the start of the first mapped page and the requested part of the
     /// file.
     lead: usize,
     len: u64,
-    is_truncated: Cell<bool>,
+    /// It is set before a page is replaced, so a thread that has seen such a page also sees this.
+    is_truncated: AtomicBool,
 }
 
 impl Mapping {
@@ -82,7 +83,7 @@ impl Mapping {
         // SAFETY: the range has just been mapped. The advice keeps the guest out of core dumps.
         unsafe { libc::madvise(start, bytes, libc::MADV_DONTDUMP) };
         let pages = Pages { start: start as usize, bytes, page_bytes };
-        Ok(Self { pages, lead, len, is_truncated: Cell::new(false) })
+        Ok(Self { pages, lead, len, is_truncated: AtomicBool::new(false) })
     }
 
     /// Runs `operation` on `len` bytes at `offset`. After a failure, whatever it has read is invalid.
@@ -94,19 +95,43 @@ impl Mapping {
     ) -> Result<T> {
         let is_inside = offset.checked_add(len as u64).is_some_and(|end| end <= self.len);
         require(is_inside, "an access is outside the shared memory")?;
-        require(!self.is_truncated.get(), TRUNCATED.0)?;
+        self.require_whole()?;
         let address = self.pages.start + self.lead + offset as usize;
-        ACCESSED.set(self.pages);
+        ACCESSED.set(self);
         compiler_fence(Ordering::SeqCst);
         // SAFETY: the range is mapped while `self` lives, and this process has no references into it.
         let result = operation(unsafe { VolatileSlice::new(address as *mut u8, len) });
         compiler_fence(Ordering::SeqCst);
-        ACCESSED.set(Pages::NONE);
-        if HAS_FAULTED.replace(false) {
-            self.is_truncated.set(true);
-            return Err(TRUNCATED);
-        }
+        ACCESSED.set(ptr::null());
+        fence(Ordering::Acquire);
+        self.require_whole()?;
         result.map_err(|_| Violation("a ring is misaligned"))
+    }
+
+    /// Fails if an access of any thread has found the file truncated.
+    pub fn require_whole(&self) -> Result<()> {
+        require(!self.is_truncated.load(Ordering::Relaxed), TRUNCATED.0)
+    }
+
+    /// Copies the bytes at `offset` into `target`, all of which is initialized unless it fails.
+    pub fn read_into_uninit(&self, offset: u64, target: &mut [MaybeUninit<u8>]) -> Result<()> {
+        self.access(offset, target.len(), |source| {
+            // SAFETY: `target` is borrowed exclusively, and is only written.
+            let target = unsafe { VolatileSlice::new(target.as_mut_ptr().cast(), target.len()) };
+            source.copy_to_volatile_slice(target);
+            Ok(())
+        })
+    }
+
+    pub fn write(&self, offset: u64, part: Part) -> Result<()> {
+        self.access(offset, part.bytes(), |target| {
+            match part {
+                Part::Data(data) => target.copy_from(data),
+                // SAFETY: the slice is valid for writes of its length.
+                Part::Zeros(len) => unsafe { target.ptr_guard_mut().as_ptr().write_bytes(0, len) },
+            }
+            Ok(())
+        })
     }
 }
 
@@ -135,15 +160,20 @@ fn install_handler() -> libc::sigaction {
 }
 
 extern "C" fn on_bus_error(_signal: i32, info: *mut libc::siginfo_t, _context: *mut c_void) {
-    let Pages { start, bytes, page_bytes } = ACCESSED.get();
     // SAFETY: the kernel passes valid information.
-    let offset = (unsafe { (*info).si_addr() } as usize).wrapping_sub(start);
-    if offset < bytes {
+    let address = unsafe { (*info).si_addr() } as usize;
+    // SAFETY: the pointer is set only while this thread borrows the mapping.
+    if let Some(mapping) = unsafe { ACCESSED.get().as_ref() }
+        && let Pages { start, bytes, page_bytes } = mapping.pages
+        && let offset = address.wrapping_sub(start)
+        && offset < bytes
+    {
+        mapping.is_truncated.store(true, Ordering::SeqCst);
         let page = (start + offset - offset % page_bytes) as *mut c_void;
         let flags = libc::MAP_FIXED | libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
         // SAFETY: the page belongs to the mapping that this thread is accessing.
         if unsafe { libc::mmap(page, page_bytes, READ_WRITE, flags, -1, 0) } == page {
-            return HAS_FAULTED.set(true);
+            return;
         }
     }
     // The fault has another cause. It repeats when this handler returns, and reaches the previous one.

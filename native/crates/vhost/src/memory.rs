@@ -1,15 +1,18 @@
 //! The memory of a guest, by guest physical address, and the log of the pages that were written during a
-//! migration. Every write to the guest passes through here, so none can miss the log (rule V9).
+//! migration. Every write to the guest passes through here, or is marked here by `Request::advance_lent`, so
+//! none can miss the log (rule V9).
 
 use std::mem::MaybeUninit;
+use std::ops::Range;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use shoal_types::mutant;
-use vm_memory::{Bytes, VolatileMemory, VolatileSlice};
+use vm_memory::{Bytes, VolatileMemory};
 
 use crate::mapping::Mapping;
-use crate::{Result, Violation, require};
+use crate::{Part, Result, Violation, require};
 
 /// The most regions of one guest.
 pub const REGIONS_MAX: usize = 256;
@@ -34,7 +37,7 @@ pub struct RegionSpec {
 
 struct Region {
     spec: RegionSpec,
-    mapping: Mapping,
+    mapping: Arc<Mapping>,
 }
 
 impl Region {
@@ -60,7 +63,7 @@ impl GuestMemory {
         let position = self.position(spec.guest_address);
         let is_free = self.regions.get(position).is_none_or(|next| end <= next.spec.guest_address);
         require(is_free, "two memory regions overlap")?;
-        let mapping = Mapping::new(file, spec.file_offset, spec.bytes)?;
+        let mapping = Arc::new(Mapping::new(file, spec.file_offset, spec.bytes)?);
         self.regions.insert(position, Region { spec, mapping });
         Ok(())
     }
@@ -108,30 +111,31 @@ impl GuestMemory {
     }
 
     pub fn read_into(&self, address: u64, target: &mut [u8]) -> Result<()> {
-        self.for_each_part(address, target.len(), |done, part| {
-            part.copy_to(&mut target[done..]);
+        self.for_each_part(address, target.len(), |mapping, offset, part| {
+            mapping.access(offset, part.len(), |source| {
+                source.copy_to(&mut target[part]);
+                Ok(())
+            })
         })
     }
 
     /// Copies guest memory at `address` into `target`, all of which is initialized unless it fails.
     pub fn read_into_uninit(&self, address: u64, target: &mut [MaybeUninit<u8>]) -> Result<()> {
-        self.for_each_part(address, target.len(), |done, part| {
-            let rest = &mut target[done..];
-            // SAFETY: `rest` is borrowed exclusively, and is only written.
-            let rest = unsafe { VolatileSlice::new(rest.as_mut_ptr().cast(), rest.len()) };
-            part.copy_to_volatile_slice(rest);
+        self.for_each_part(address, target.len(), |mapping, offset, part| {
+            mapping.read_into_uninit(offset, &mut target[part])
         })
     }
 
     pub fn write(&self, address: u64, bytes: &[u8]) -> Result<()> {
-        self.for_each_part(address, bytes.len(), |done, part| part.copy_from(&bytes[done..]))?;
+        self.for_each_part(address, bytes.len(), |mapping, offset, part| {
+            mapping.write(offset, Part::Data(&bytes[part]))
+        })?;
         self.mark(address, bytes.len())
     }
 
     pub fn write_zeros(&self, address: u64, len: usize) -> Result<()> {
-        self.for_each_part(address, len, |_, part| {
-            // SAFETY: the slice is valid for writes of its length.
-            unsafe { part.ptr_guard_mut().as_ptr().write_bytes(0, part.len()) }
+        self.for_each_part(address, len, |mapping, offset, part| {
+            mapping.write(offset, Part::Zeros(part.len()))
         })?;
         self.mark(address, len)
     }
@@ -161,21 +165,19 @@ impl GuestMemory {
         Ok((region, address.checked_sub(region.spec.guest_address).ok_or(OUTSIDE)?))
     }
 
-    /// Visits a range, which may span adjacent regions. `visit` also receives the bytes before its part.
-    fn for_each_part(
+    /// Visits a range, which may span adjacent regions. For each part, `visit` receives its mapping, its
+    /// offset there, and its position within the range.
+    pub fn for_each_part(
         &self,
         address: u64,
         len: usize,
-        mut visit: impl FnMut(usize, VolatileSlice),
+        mut visit: impl FnMut(&Arc<Mapping>, u64, Range<usize>) -> Result<()>,
     ) -> Result<()> {
         let mut done = 0;
         while done < len {
             let (region, offset) = self.find(address + done as u64)?;
             let count = (len - done).min((region.spec.bytes - offset) as usize);
-            region.mapping.access(offset, count, |part| {
-                visit(done, part);
-                Ok(())
-            })?;
+            visit(&region.mapping, offset, done..done + count)?;
             done += count;
         }
         Ok(())
@@ -183,7 +185,7 @@ impl GuestMemory {
 
     /// Marks a range of guest memory in the migration's dirty log, after it has been written. A
     /// mark before the write could be consumed too early.
-    fn mark(&self, address: u64, len: usize) -> Result<()> {
+    pub fn mark(&self, address: u64, len: usize) -> Result<()> {
         mutant!(PagesUnmarked => return Ok(()));
         let (true, Some(log)) = (self.is_logging, &self.log) else { return Ok(()) };
         for page in address / LOG_PAGE_BYTES..(address + len as u64).div_ceil(LOG_PAGE_BYTES) {

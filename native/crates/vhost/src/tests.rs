@@ -251,6 +251,56 @@ fn a_migration_marks_every_page_that_was_written() {
 }
 
 #[test]
+fn a_lent_read_is_scattered_and_its_pages_are_marked_when_it_completes() {
+    check_rule(&[Mutant::PagesUnmarked], || {
+        let (mut guest, mut device) = connected();
+        guest.write(DATA, &[9; 4 * 4096]);
+        guest.submit(0, READ, 512, &[(DATA + 3 * 4096, 1024), (DATA, 4096)]);
+        device.kick(0);
+        let (key, piece) = device.lend().unwrap().unwrap();
+        assert_eq!((piece.offset, piece.len, piece.is_write), (512, 5120, false));
+        let parts = [Part::Data(&[1; 512]), Part::Zeros(1024), Part::Data(&[2; 3584])];
+        piece.copy_to_guest(parts.into_iter()).unwrap();
+        assert_eq!(guest.read(DATA + 3 * 4096, 1025), [&[1; 512][..], &[0; 512], &[9]].concat());
+        assert_eq!(guest.read(DATA, 4097), [&[0; 512][..], &[2; 3584], &[9]].concat());
+        drop(piece);
+        // The migration begins between the copy and the completion.
+        let log = memory_file(512).unwrap();
+        send(&mut device, SET_FEATURES, &[FEATURES | LOG_ALL], None).unwrap();
+        send(&mut device, SET_LOG_BASE, &[512, 0], Some(&log)).unwrap();
+        device.complete_lent(key).unwrap();
+        assert_eq!(guest.take_used(), Some((0, 0)));
+        let mut marks = [0];
+        log.read_exact_at(&mut marks, 0).unwrap();
+        assert_eq!(marks[0] >> (DATA / 4096), 0b1001);
+    });
+}
+
+#[test]
+fn a_write_is_lent_in_pieces_unless_it_is_smaller_than_a_block() {
+    let (mut guest, mut device) = connected();
+    guest.write(DATA + PIECE_BYTES_MAX, &[1; 512]);
+    guest.write(DATA, &[2; 3584]);
+    guest.submit(0, WRITE, 0, &[(DATA, PIECE_BYTES_MAX as u32 + 512), (DATA, 3584)]);
+    device.kick(0);
+    let (key, first) = device.lend().unwrap().unwrap();
+    assert_eq!((first.offset, first.len.into(), first.is_write), (0, PIECE_BYTES_MAX, true));
+    device.complete(key, empty()).unwrap();
+    let (key, second) = device.lend().unwrap().unwrap();
+    assert_eq!((second.offset, second.len), (PIECE_BYTES_MAX, 4096));
+    let mut data = BufferPool::new(0).take(4096);
+    second.copy_from_guest(data.spare_mut()).unwrap();
+    // SAFETY: the copy has initialized them.
+    unsafe { data.set_len(4096) };
+    assert_eq!(data[..], [&[1; 512][..], &[2; 3584]].concat());
+    device.complete(key, empty()).unwrap();
+    assert_eq!(guest.take_used(), Some((0, 0)));
+    guest.submit(0, WRITE, 0, &[(DATA, 512)]);
+    assert!(device.lend().unwrap().is_none());
+    assert_eq!(works(&mut device), [Work::Write { offset: 0, data: vec![2; 512].into() }]);
+}
+
+#[test]
 fn a_bad_ring_is_a_violation() {
     type Damage = fn(&mut Guest);
     let cases: [(&str, Damage); 9] = [

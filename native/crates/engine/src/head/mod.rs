@@ -66,7 +66,10 @@ pub use chain::{
     Rate, RateLimits, Stall, SweepTask,
 };
 pub use encrypted_read::EncryptedRead;
-pub use lanes::{DivisibleHead, Instruction, LANES_MAX, Lane, LaneOrder, LaneReport, PAUSE_US_MAX};
+pub use lanes::{
+    BareRequest, DivisibleHead, Instruction, LANES_MAX, Lane, LaneOrder, LaneReport, PAUSE_US_MAX,
+    Transfer,
+};
 
 /// The state machine that orders and replicates the I/O of one volume.
 ///

@@ -117,10 +117,14 @@ impl Throttle {
         self.limits.project.is_suspended && (op.is_write() || matches!(op, ClientOp::Read { .. }))
     }
 
+    /// Returns whether every new request passes at once.
+    pub(super) fn is_unlimited(&self) -> bool {
+        self.limits == RateLimits::default() && !self.has_requests()
+    }
+
     /// Queues a new request of a limited volume. Otherwise it returns the request, for the caller to admit.
     pub(super) fn hold(&mut self, op_id: u64, op: ClientOp, now_us: u64) -> Option<ClientOp> {
-        let is_unlimited = self.limits == RateLimits::default() && !self.has_requests();
-        if is_unlimited || matches!(op, ClientOp::Flush) {
+        if self.is_unlimited() || matches!(op, ClientOp::Flush) {
             return Some(op);
         }
         let trace = OpTrace { arrived_us: now_us, ..OpTrace::default() };

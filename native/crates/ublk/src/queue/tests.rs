@@ -139,7 +139,7 @@ fn user_copies_use_the_position_of_their_tag() {
     fixture.request(3, sys::UBLK_IO_OP_READ, 0, 24);
     let pieces: Vec<Vec<u8>> = (1..=3u8).map(|i| vec![i; 1000 * usize::from(i)]).collect();
     let slices: Vec<_> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
-    fixture.queue.copy_to_request_vectored(3, 512, &slices).unwrap();
+    fixture.queue.data(3).copy_to_request_vectored(512, &slices).unwrap();
     let mut back = vec![0; 6000];
     fixture.file.read_exact_at(&mut back, 0x8000_0000 + (3 << 25) + 512).unwrap();
     assert_eq!(back, pieces.concat());
@@ -147,7 +147,7 @@ fn user_copies_use_the_position_of_their_tag() {
     let _entry = fixture.queue.commit(3, Ok(24 * 512));
     fixture.request(3, sys::UBLK_IO_OP_WRITE, 0, 24);
     let mut taken = Vec::with_capacity(24 * 512);
-    fixture.queue.copy_from_request(3, &mut taken.spare_capacity_mut()[..24 * 512]).unwrap();
+    fixture.queue.data(3).copy_from_request(&mut taken.spare_capacity_mut()[..24 * 512]).unwrap();
     // SAFETY: the copy has initialized this many bytes.
     unsafe { taken.set_len(24 * 512) };
     assert_eq!(&taken[512..6512], &back);
@@ -168,7 +168,7 @@ fn copying_after_the_commit_panics() {
     let mut fixture = Fixture::started("late");
     fixture.request(0, sys::UBLK_IO_OP_READ, 0, 8);
     let _entry = fixture.queue.commit(0, Ok(4096));
-    let _ = fixture.queue.copy_to_request(0, 0, &[0; 512]);
+    let _ = fixture.queue.data(0).copy_to_request(0, &[0; 512]);
 }
 
 #[test]

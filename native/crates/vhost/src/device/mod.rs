@@ -9,8 +9,9 @@ use shoal_types::buffer::BufferPool;
 use slab::Slab;
 
 use crate::block::{Request, Status};
+use crate::memory::GuestMemory;
 use crate::queue::{Layout, Queue, Shared};
-use crate::{Disk, Part, Result, Work};
+use crate::{Disk, LentPiece, Part, Result, Work};
 
 /// The number of open requests at which a device starts no more work (rule V4). The next constant
 /// limits the bytes in flight in the same way.
@@ -153,6 +154,25 @@ impl Device {
         Ok(Step::Start(key, request.work(&self.shared.guest, pool)?))
     }
 
+    /// Like [`Self::step`], but starts only a read or a write of at least one block, and leaves the copy
+    /// of its data to the caller. After `None`, the next work needs `step`, if there is any.
+    ///
+    /// # Errors
+    /// As for [`Self::step`].
+    pub fn lend(&mut self) -> Result<Option<(usize, LentPiece)>> {
+        if !self.has_work() {
+            return Ok(None);
+        }
+        if self.ready.is_empty() {
+            self.take_request()?;
+        }
+        let Some(&key) = self.ready.front() else { return Ok(None) };
+        let Some(piece) = self.open[key].request.lend(&self.shared.guest)? else { return Ok(None) };
+        self.ready.pop_front();
+        self.bytes_in_flight += u64::from(piece.len);
+        Ok(Some((key, piece)))
+    }
+
     fn take_request(&mut self) -> Result<()> {
         let index = self.kicked.pop_front().expect("the device has work");
         let is_stopping = self.stopping == Some(index);
@@ -185,13 +205,30 @@ impl Device {
         key: usize,
         parts: impl Iterator<Item = Part<'a>>,
     ) -> Result<()> {
+        self.end_piece(key, |request, guest| request.advance(parts, guest))
+    }
+
+    /// Accepts the success of a lent read, whose data the caller has copied to the guest.
+    ///
+    /// # Errors
+    /// As for [`Self::complete`].
+    pub fn complete_lent(&mut self, key: usize) -> Result<()> {
+        self.end_piece(key, Request::advance_lent)
+    }
+
+    /// `advance` returns whether the piece was the last of its request.
+    fn end_piece(
+        &mut self,
+        key: usize,
+        advance: impl FnOnce(&mut Request, &GuestMemory) -> Result<bool>,
+    ) -> Result<()> {
         if self.refused.remove(&key) {
             // There is space again.
             self.ready.append(&mut self.held);
         }
         let request = &mut self.open[key].request;
         self.bytes_in_flight -= request.piece_bytes();
-        if request.advance(parts, &self.shared.guest)? {
+        if advance(request, &self.shared.guest)? {
             return self.finish(key, Status::Ok);
         }
         self.ready.push_back(key);

@@ -3,6 +3,9 @@
 //! The caller carries them without reading them. Each direction of each lane must deliver its messages in
 //! order, and may delay them for any time.
 
+use std::ops::Range;
+
+use bytes::Bytes;
 use shoal_types::{HeadEpoch, PgView};
 
 use super::lane::Lane;
@@ -94,11 +97,93 @@ pub(super) struct Part {
     pub(super) is_scan: bool,
 }
 
+/// A client's read or write, without its data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Transfer {
+    /// The start of the range, in bytes.
+    pub offset: u64,
+    /// The length of the range, in bytes.
+    pub len: u32,
+    /// Whether the data goes to the volume.
+    pub is_write: bool,
+}
+
+impl Transfer {
+    /// Returns the transfer of a read or a write, and `None` for any other request.
+    pub fn of(op: &ClientOp) -> Option<Self> {
+        match *op {
+            ClientOp::Read { offset, len } => Some(Self { offset, len, is_write: false }),
+            ClientOp::Write { offset, ref data } => {
+                Some(Self { offset, len: data.len().try_into().ok()?, is_write: true })
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the request. `data` is that of a write, and `None` for a read.
+    ///
+    /// # Panics
+    /// If `data` does not fit the transfer.
+    pub fn into_op(self, data: Option<Bytes>) -> ClientOp {
+        let Self { offset, len, is_write } = self;
+        let expected = is_write.then_some(len as usize);
+        assert_eq!(data.as_ref().map(Bytes::len), expected, "only a write has data, and all of it");
+        data.map_or(ClientOp::Read { offset, len }, |data| ClientOp::Write { offset, data })
+    }
+
+    pub(super) fn range(self) -> Range<u64> {
+        self.offset..self.offset.saturating_add(self.len.into())
+    }
+}
+
+/// A request that [`DivisibleHead::route_bare`](super::DivisibleHead::route_bare) has routed. The lane's
+/// thread supplies the data of a write, or passes the request to [`Lane::refuse`].
+#[derive(Debug)]
+pub struct BareRequest {
+    pub(super) id: u64,
+    pub(super) transfer: Transfer,
+    pub(super) arrived_us: u64,
+    pub(super) is_scan: bool,
+}
+
+impl BareRequest {
+    /// Returns the ID under which [`LaneReport::result_mut`] has the result. It is unique in the lane.
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Returns what the client has requested.
+    pub fn transfer(&self) -> Transfer {
+        self.transfer
+    }
+
+    /// Returns the instruction for [`Lane::obey`]. `data` is as for [`Transfer::into_op`].
+    pub fn into_instruction(self, data: Option<Bytes>) -> Instruction {
+        let Self { id, transfer, arrived_us, is_scan } = self;
+        Instruction(Directive::Request(Part {
+            id,
+            op: transfer.into_op(data),
+            arrived_us,
+            is_scan,
+        }))
+    }
+}
+
 /// A message from a lane for [`DivisibleHead::on_report`](super::DivisibleHead::on_report).
 #[derive(Debug)]
 pub struct LaneReport {
     pub(super) from: LaneId,
     pub(super) note: Note,
+}
+
+impl LaneReport {
+    /// Returns the ID and the result of a request, if the report completes one.
+    pub fn result_mut(&mut self) -> Option<(u64, &mut OpResult)> {
+        match &mut self.note {
+            Note::Completed { id, result, .. } => Some((*id, result)),
+            _ => None,
+        }
+    }
 }
 
 /// The content of a report. `seen` counts the coordinator's broadcasts that the lane had

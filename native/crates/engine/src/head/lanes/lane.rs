@@ -4,9 +4,9 @@ use std::vec::Drain;
 
 use shoal_types::mutant;
 
-use super::api::{Directive, Instruction, LaneId, LaneReport, Note, Part, PgCounts};
+use super::api::{BareRequest, Directive, Instruction, LaneId, LaneReport, Note, Part, PgCounts};
 use super::division;
-use crate::head::{Head, HeadCommand, HeadEvent, HeadStatus};
+use crate::head::{ClientError, Head, HeadCommand, HeadEvent, HeadStatus, OpTrace};
 
 /// A head that serves a share of its volume's PGs for a [`DivisibleHead`](super::DivisibleHead).
 ///
@@ -93,6 +93,13 @@ impl Lane {
             }
         }
         self.report(is_broadcast, commands);
+    }
+
+    /// Fails a request whose data the caller cannot supply, with [`ClientError::Interrupted`]. It has no effect.
+    pub fn refuse(&mut self, request: &BareRequest) {
+        let result = Err(ClientError::Interrupted);
+        let note = Note::Completed { id: request.id, result, trace: OpTrace::default() };
+        self.reports.push(LaneReport { from: self.id, note });
     }
 
     /// Removes and returns the reports for the coordinator. Call it after each event and instruction.

@@ -18,14 +18,14 @@ mod router;
 
 use std::vec::Drain;
 
-use shoal_types::{Backoff, HeadEpoch, earliest, invariant, mutant};
+use shoal_types::{Backoff, HeadEpoch, checks_invariants, earliest, invariant, mutant};
 
 use super::{ClientError, Head, HeadCommand, HeadConfig, HeadEvent, HeadPhase, HeadStatus};
 use crate::cover::cover;
 use api::{Directive, LaneId, Note};
 use coordinator::Coordinator;
 
-pub use api::{Instruction, LANES_MAX, LaneOrder, LaneReport};
+pub use api::{BareRequest, Instruction, LANES_MAX, LaneOrder, LaneReport, Transfer};
 pub use lane::Lane;
 
 /// The longest time for which new requests are held in order to divide or to join a head. A full queue
@@ -106,9 +106,50 @@ impl DivisibleHead {
             }
             event => event,
         };
+        let bare_lane = match &event {
+            HeadEvent::Request { op, .. } if checks_invariants() => {
+                Transfer::of(op).and_then(|transfer| self.lane_for_bare(transfer))
+            }
+            _ => None,
+        };
         let first = commands.len();
+        let first_order = self.orders.len();
         self.head.handle(now_us, event, commands);
         self.advance(first, commands);
+        invariant!(
+            bare_lane.is_none_or(|lane| is_one_request(&self.orders[first_order..], lane)),
+            "a request that may be routed bare would have gone to its lane at once, and whole"
+        );
+    }
+
+    /// Routes a read or a write before its data is at hand, so that the thread of its lane can copy that (rule
+    /// L10). Returns the index of the lane, to which the caller must deliver the request in order with those of
+    /// [`Self::take_orders`].
+    ///
+    /// Returns `None`, and does nothing, unless one lane can have the whole request now.
+    pub fn route_bare(
+        &mut self,
+        now_us: u64,
+        op_id: u64,
+        transfer: Transfer,
+    ) -> Option<(u8, BareRequest)> {
+        let lane = self.lane_for_bare(transfer)?;
+        let Stage::Divided(coordinator) = &mut self.stage else { unreachable!("it has a lane") };
+        assert!(self.orders.is_empty(), "the request would overtake an order");
+        let cx = &mut self.head.cx;
+        cx.env.now_us = cx.env.now_us.max(now_us);
+        self.head.has_routed_requests = true;
+        Some((lane, coordinator.router.submit_bare(op_id, transfer, cx)))
+    }
+
+    /// Returns the lane of a transfer that the front would neither refuse, nor hold, nor split.
+    fn lane_for_bare(&self, transfer: Transfer) -> Option<u8> {
+        let Stage::Divided(coordinator) = &self.stage else { return None };
+        let is_open = self.head.phase == HeadPhase::Active
+            && coordinator.join_until_us.is_none()
+            && self.head.throttle.is_unlimited()
+            && !self.head.drain.has_requests();
+        if is_open { coordinator.router.sole_lane(transfer, &self.head.cx) } else { None }
     }
 
     /// Processes a lane's report. Those of an earlier division are ignored.
@@ -384,6 +425,11 @@ impl DivisibleHead {
             commands.splice(first..first, coordinator.router.fail_all(error));
         }
     }
+}
+
+/// Returns whether `orders` consist of one request, for `lane`.
+fn is_one_request(orders: &[(u8, LaneOrder)], lane: u8) -> bool {
+    matches!(orders, [(to, LaneOrder::Instruct(Instruction(Directive::Request(_))))] if *to == lane)
 }
 
 /// Returns whether the lanes need an event that the front has received.

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use shoal_types::{BLOCK_BYTES, VolumeId, placement_hash};
 
-use super::api::{Directive, Instruction, LaneOrder, Part};
+use super::api::{BareRequest, Directive, Instruction, LaneOrder, Part, Transfer};
 use crate::client::{ClientError, ClientOp, ClientReply, OpKind, OpResult, Segment};
 use crate::common::{Key, Slab};
 use crate::head::admission::FlushOrder;
@@ -82,16 +82,8 @@ impl Router {
     ) {
         let kind = op.kind();
         let range = op.range();
-        let key = self.ops.insert(Routed {
-            op_id,
-            kind,
-            generation: op.is_write().then(|| self.flushes.write_arrived()),
-            parts: 0,
-            open: 0,
-            answers: Vec::new(),
-            error: None,
-            trace: OpTrace { arrived_us: cx.env.now_us, throttled_us, ..OpTrace::default() },
-        });
+        let trace = OpTrace { arrived_us: cx.env.now_us, throttled_us, ..OpTrace::default() };
+        let key = self.open(op_id, kind, op.is_write(), trace);
         if kind == OpKind::Flush {
             if self.flushes.flush_arrived(key) {
                 self.complete(key, Ok(ClientReply::Flushed), commands);
@@ -105,10 +97,54 @@ impl Router {
                 self.send(key, lane, op.clone(), false, orders);
             }
         } else {
-            let blocks = range.start / BLOCK..range.end.div_ceil(BLOCK);
-            let is_scan = kind == OpKind::Read && cx.cache.is_on() && cx.cache.scans.note(blocks);
+            let is_scan = kind == OpKind::Read && note_read(range, cx);
             self.split(key, op, is_scan, orders);
         }
+    }
+
+    /// Returns the lane of a transfer that lies within one extent of the volume.
+    pub(super) fn sole_lane(&self, transfer: Transfer, cx: &Context) -> Option<u8> {
+        let Range { start, end } = transfer.range();
+        let is_inside = start < end && end <= cx.size_bytes;
+        (is_inside && start / self.extent_bytes == (end - 1) / self.extent_bytes)
+            .then(|| self.lane_at(start))
+    }
+
+    /// Like [`Self::submit`], for a transfer that has a [`Self::sole_lane`]. The caller sends it there.
+    pub(super) fn submit_bare(
+        &mut self,
+        op_id: u64,
+        transfer: Transfer,
+        cx: &mut Context,
+    ) -> BareRequest {
+        let kind = if transfer.is_write { OpKind::Write } else { OpKind::Read };
+        let trace = OpTrace { arrived_us: cx.env.now_us, ..OpTrace::default() };
+        let key = self.open(op_id, kind, transfer.is_write, trace);
+        let is_scan = !transfer.is_write && note_read(transfer.range(), cx);
+        let (id, arrived_us) = self.add_part(key);
+        BareRequest { id, transfer, arrived_us, is_scan }
+    }
+
+    fn open(&mut self, op_id: u64, kind: OpKind, is_write: bool, trace: OpTrace) -> Key {
+        self.ops.insert(Routed {
+            op_id,
+            kind,
+            generation: is_write.then(|| self.flushes.write_arrived()),
+            parts: 0,
+            open: 0,
+            answers: Vec::new(),
+            error: None,
+            trace,
+        })
+    }
+
+    /// Returns the ID of a new part of a request, and the time at which the request arrived.
+    fn add_part(&mut self, key: Key) -> (u64, u64) {
+        let routed = self.ops.get_mut(key).expect("the request is in flight");
+        let id = self.parts.insert((key, routed.parts)).0;
+        routed.parts += 1;
+        routed.open += 1;
+        (id, routed.trace.arrived_us)
     }
 
     fn split(&mut self, key: Key, op: ClientOp, is_scan: bool, orders: &mut Vec<(u8, LaneOrder)>) {
@@ -161,11 +197,8 @@ impl Router {
         is_scan: bool,
         orders: &mut Vec<(u8, LaneOrder)>,
     ) {
-        let routed = self.ops.get_mut(key).expect("the request is in flight");
-        let id = self.parts.insert((key, routed.parts)).0;
-        routed.parts += 1;
-        routed.open += 1;
-        let part = Part { id, op, arrived_us: routed.trace.arrived_us, is_scan };
+        let (id, arrived_us) = self.add_part(key);
+        let part = Part { id, op, arrived_us, is_scan };
         orders.push((lane, LaneOrder::Instruct(Instruction(Directive::Request(part)))));
     }
 
@@ -239,6 +272,11 @@ impl Router {
         };
         ops.into_iter().map(fail).collect()
     }
+}
+
+/// Records a read of these bytes, and returns whether it continues a sequential scan (rule C8).
+fn note_read(bytes: Range<u64>, cx: &mut Context) -> bool {
+    cx.cache.is_on() && cx.cache.scans.note(bytes.start / BLOCK..bytes.end.div_ceil(BLOCK))
 }
 
 /// Combines two answers to one block status, up to the end of the shorter one. A lane answers for the

@@ -19,7 +19,7 @@ use shoal_engine::shared::GatewayRequest;
 use shoal_types::earliest;
 
 use context::IoContext;
-use fronts::{FrontParts, Fronts, Submission, VolumeChange};
+use fronts::{FrontParts, Fronts, Submission, Submitted, VolumeChange};
 pub use message::{IoMessage, PortReport};
 use own_delay::OwnDelay;
 use volumes::{NewPort, PortKey, VolumeParts, Volumes};
@@ -39,9 +39,10 @@ enum Queued {
 impl Queued {
     fn pass_to(self, volumes: &mut Volumes, context: &mut IoContext) {
         match self {
-            Self::Client(Submission { port, id, op }) => {
-                volumes.submit(port, id.into(), op, context)
-            }
+            Self::Client(Submission { port, id, op }) => match op {
+                Submitted::Op(op) => volumes.submit(port, id.into(), op, context),
+                Submitted::Loan(loan) => volumes.lend(port, id.into(), loan, context),
+            },
             Self::Gateway(port, request) => volumes.forward(port, request, context),
         }
     }

@@ -27,7 +27,7 @@ use shoal_types::{BLOCK_BYTES, VolumeId, checks_invariants, earliest};
 
 use super::IoMessage;
 use super::context::IoContext;
-use super::volumes::{Completed, PortKey, Ports};
+use super::volumes::{Completed, Loan, PortKey, Ports};
 use crate::clients::LocalClients;
 use crate::ring::{FrontTag, Reactor, Sender, Tag};
 
@@ -184,7 +184,23 @@ impl From<OpId> for u64 {
 pub struct Submission {
     pub port: PortKey,
     pub id: OpId,
-    pub op: ClientOp,
+    pub op: Submitted,
+}
+
+/// What a [`Submission`] asks for.
+pub enum Submitted {
+    Op(ClientOp),
+    Loan(Loan),
+}
+
+impl Submitted {
+    /// See [`ClientOp::data_bytes`].
+    pub fn data_bytes(&self) -> u64 {
+        match self {
+            Self::Op(op) => op.data_bytes(),
+            Self::Loan(loan) => loan.transfer.len.into(),
+        }
+    }
 }
 
 /// The access that a front end has to its I/O thread during one call: the ring, the time and the
@@ -206,6 +222,17 @@ impl FrontIo<'_> {
     /// # Panics
     /// If `key` has more than 56 bits.
     pub fn submit(&mut self, port: PortKey, key: u64, op: ClientOp) {
+        let op = Submitted::Op(op);
+        self.requests.push(Submission { port, id: OpId::new(self.front, key), op });
+    }
+
+    /// Like [`Self::submit`], but leaves the copy of the data to the request's lane, if it has one. That
+    /// is worthwhile only while [`Ports::is_divided`] holds.
+    ///
+    /// The result of a read has no segments if its data has been copied. A write whose data could not be
+    /// copied has no effect, and ends with `ClientError::Interrupted`.
+    pub fn lend(&mut self, port: PortKey, key: u64, loan: Loan) {
+        let op = Submitted::Loan(loan);
         self.requests.push(Submission { port, id: OpId::new(self.front, key), op });
     }
 

@@ -411,6 +411,7 @@ impl<P: Protocol> StreamFront<P> {
         {
             return self.move_client(key, thread);
         }
+        client.socket.offloads = client.port.is_some_and(|port| io.ports.is_divided(port));
         client.socket.start_io(key, client.moving_to.is_none(), io);
         if client.socket.is_closed() && client.socket.is_idle() && client.ops == 0 {
             self.clients.remove(key);

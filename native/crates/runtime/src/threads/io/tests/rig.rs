@@ -13,9 +13,10 @@ use shoal_engine::head::{Chain, HeadConfig, HeadEvent, HeadTiming, ReadMode};
 use shoal_engine::shared::{ForwarderId, Roster, SharedEvent, SharedTiming, SharedVolume};
 use shoal_nbd::{BlockSizes, Export};
 use shoal_types::buffer::BufferPool;
+use shoal_types::checksum::block_crc;
 use shoal_types::{
-    BLOCK_BYTES, Body, DiskId, HeadEpoch, LayerId, LineageId, PeerId, PgEpoch, PgId, PgView,
-    PolicyId, Refusal, Reply, Request, Version, VolumeId,
+    BLOCK_BYTES, BlockState, Body, DiskId, HeadEpoch, LayerId, LineageId, PeerId, PgEpoch, PgId,
+    PgView, PolicyId, Refusal, Reply, Request, Version, VolumeId,
 };
 use shoal_wire::identity::SecretKey;
 use shoal_wire::stream::{Endpoint, StreamLimits};
@@ -28,10 +29,10 @@ use crate::net::{
 };
 use crate::ring::{Completion, FrontTag, Reactor, Tag, Wakeup, mailbox};
 use crate::threads::io::fronts::nbd::{ExportDirectory, ExportTarget};
-use crate::threads::io::fronts::{FrontEnd, FrontParts, Submission};
+use crate::threads::io::fronts::{FrontEnd, FrontParts, Submission, Submitted};
 use crate::threads::io::volumes::{
-    HeadKey, NewHead, NewPort, NewRoute, NewShared, PortKey, SharedLinks, SharedMessage,
-    VolumeMessage, VolumeParts,
+    HeadKey, LaneSettings, NewHead, NewPort, NewRoute, NewShared, PortKey, SharedLinks,
+    SharedMessage, VolumeMessage, VolumeParts,
 };
 use crate::threads::io::{IoMessage, IoParts, IoThread, PortReport};
 use crate::warnings::{Warning, Warnings};
@@ -51,6 +52,8 @@ const HOME: usize = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
     Head,
+    /// A divided head. Its lane runs on the volume's thread, and receives its messages through the inbox.
+    Lanes,
     /// A forwarder whose head is on the same peer.
     Forwarder,
 }
@@ -120,6 +123,10 @@ pub struct Rig {
     pub is_full: bool,
     /// The acknowledgements that the store is holding back, if it does.
     held: Option<Vec<LocalReply>>,
+    /// The reads that have reached the store, and have no answer.
+    reads: Vec<LocalRequest>,
+    /// The messages between heads and lanes that are being delayed, if they are.
+    delayed: Option<Vec<IoMessage>>,
     /// The ring commands for which this kernel has no driver. A test completes them in its place.
     pub driver_commands: Vec<FrontTag>,
 }
@@ -147,6 +154,8 @@ impl Rig {
             free_blocks: 1 << 20,
             is_full: false,
             held: None,
+            reads: Vec::new(),
+            delayed: None,
             driver_commands: Vec::new(),
         };
         rig.send(IoMessage::Link(LinkMessage::Local {
@@ -183,7 +192,7 @@ impl Rig {
         self.last_key += 1;
         self.port = PortKey(self.last_key);
         match self.route {
-            Route::Head => {
+            Route::Head | Route::Lanes => {
                 self.head = self.last_key;
                 let head = NewHead { key: self.head, config: head_config() };
                 self.add_port(NewRoute::Head(Box::new(head)));
@@ -204,6 +213,27 @@ impl Rig {
             thread: HOME,
             port,
         });
+        self.run();
+        if self.route == Route::Lanes {
+            let thread = &mut self.threads[HOME];
+            thread.volumes.divide(self.port, vec![HOME], thread.context.now_us);
+            self.run();
+        }
+    }
+
+    /// Keeps the messages between heads and lanes from arriving.
+    pub fn delay_lanes(&mut self) {
+        self.delayed = Some(Vec::new());
+    }
+
+    /// Lets later messages between heads and lanes arrive, and returns those that were delayed.
+    pub fn end_delay(&mut self) -> Vec<IoMessage> {
+        self.delayed.take().expect("the lanes are delayed")
+    }
+
+    /// Delivers messages to the volume's thread, and runs.
+    pub fn deliver(&mut self, messages: Vec<IoMessage>) {
+        messages.into_iter().for_each(|message| self.send(message));
         self.run();
     }
 
@@ -282,7 +312,7 @@ impl Rig {
     /// Does what follows the takeover of the volume by another peer.
     pub fn fence(&mut self) {
         match self.route {
-            Route::Head => self.send_to_head(HeadEvent::Revoked),
+            Route::Head | Route::Lanes => self.send_to_head(HeadEvent::Revoked),
             Route::Forwarder => self.send_shared(SharedMessage::Event(SharedEvent::Fence)),
         }
         self.send(IoMessage::FenceDevice { volume: VOLUME, done: Box::new(|| {}) });
@@ -332,7 +362,8 @@ impl Rig {
     pub fn postpone_requests(&mut self) {
         let thread = &mut self.threads[HOME];
         for other in [u64::MAX - 1, u64::MAX] {
-            let request = Submission { port: PortKey(other), id: 0.into(), op: ClientOp::Flush };
+            let op = Submitted::Op(ClientOp::Flush);
+            let request = Submission { port: PortKey(other), id: 0.into(), op };
             thread.intake.submit(
                 other,
                 1 << 20,
@@ -369,6 +400,17 @@ impl Rig {
         thread.complete_requests();
     }
 
+    /// Answers the unanswered read with this index by one block of `byte`, and runs.
+    pub fn answer_read(&mut self, index: usize, byte: u8) {
+        let LocalRequest { owner, request_id, request } = self.reads.remove(index);
+        let Request::Read { layer, block, .. } = request else { unreachable!("it is a read") };
+        let data = vec![byte; BLOCK_BYTES];
+        let crc = block_crc(layer, block, &data);
+        let reply = Reply::Blocks { blocks: vec![BlockState::Data { data: data.into(), crc }] };
+        let replies = vec![LocalReply { owner, request_id, reply }];
+        self.deliver(vec![IoMessage::Link(LinkMessage::Replies { disk: DISK, replies })]);
+    }
+
     /// Answers the queued requests as an empty store would. Returns whether there were any.
     fn serve_store(&mut self) -> bool {
         let requests = std::mem::take(&mut *self.store.0.lock().unwrap());
@@ -391,7 +433,11 @@ impl Rig {
                     let free_blocks = self.free_blocks;
                     Reply::Written { version: write.version, pg_epoch: write.pg_epoch, free_blocks }
                 }
-                // Reads stay in flight, and no test waits for a watermark.
+                Request::Read { .. } => {
+                    self.reads.push(LocalRequest { owner, request_id, request });
+                    continue;
+                }
+                // No test waits for a watermark.
                 _ => continue,
             };
             let reply = LocalReply { owner, request_id, reply };
@@ -431,7 +477,12 @@ impl Rig {
                     tag => thread.on_completion(tag, result),
                 }
             }
-            messages.into_iter().for_each(|message| thread.on_message(message));
+            for message in messages {
+                match (&mut self.delayed, message) {
+                    (Some(delayed), message @ IoMessage::Lanes(_)) => delayed.push(message),
+                    (_, message) => thread.on_message(message),
+                }
+            }
         }
         has_events
     }
@@ -495,7 +546,11 @@ fn threads(
                 link_threads: Default::default(),
                 // Only one of the threads reaches the scripted store.
                 shared_links: SharedLinks::new(0, vec![senders[index].clone()]),
-                lanes: Default::default(),
+                lanes: LaneSettings {
+                    thread: index,
+                    threads: senders.clone(),
+                    ..Default::default()
+                },
                 notices: Arc::new(|_| {}),
                 slow: Arc::default(),
             },

@@ -1,5 +1,5 @@
 //! The tests that every front end must pass. A front end supplies a [`TestClient`] that speaks its
-//! protocol, and invokes [`front_end_suite`]. Each test runs with a head and with a forwarder.
+//! protocol, and invokes [`front_end_suite`]. Each test runs with a whole head, a divided one and a forwarder.
 
 use std::sync::Arc;
 use std::sync::mpsc::channel;
@@ -11,7 +11,7 @@ use super::rig::{BLOCK, BUDGET_BYTES, Rig, Route, VOLUME_BLOCKS};
 use crate::threads::io::IoMessage;
 use crate::threads::io::fronts::load::{self, Load, LoadError, LoadRequest};
 
-const ROUTES: [Route; 2] = [Route::Head, Route::Forwarder];
+const ROUTES: [Route; 3] = [Route::Head, Route::Lanes, Route::Forwarder];
 /// The number of requests in a burst.
 pub const BURST: u32 = 3;
 

@@ -10,7 +10,7 @@ use shoal_engine::head::{
 };
 use shoal_types::VolumeId;
 
-use super::lanes::{Demand, LanePost, LaneRoutes};
+use super::lanes::{Demand, LanePost, LaneRoutes, Loan};
 use super::{HeadKey, PortKey};
 
 /// The parameters of a new head.
@@ -135,16 +135,33 @@ impl HeadTable {
     }
 
     /// Passes a client request to a head, like [`Self::dispatch`], and measures the depth of its queue.
-    pub fn submit(&mut self, now_us: u64, key: HeadKey, op_id: u64, op: ClientOp) {
+    /// Returns whether the head is divided.
+    pub fn submit(&mut self, now_us: u64, key: HeadKey, op_id: u64, op: ClientOp) -> bool {
         let mut is_new = false;
+        let mut is_divided = false;
         self.drive(key, |hosted, commands| {
             is_new = !std::mem::replace(&mut hosted.is_watched, true);
             hosted.demand.note_request(hosted.head.depth());
             hosted.head.handle(now_us, HeadEvent::Request { op_id, op }, commands);
+            is_divided = hosted.head.lanes() > 0;
         });
         if is_new {
             self.watched.push(key);
         }
+        is_divided
+    }
+
+    /// Passes a lent request to its lane. Returns the loan unless one lane can have all of it now.
+    pub fn lend(&mut self, now_us: u64, key: HeadKey, op_id: u64, loan: Loan) -> Option<Loan> {
+        let Some(hosted) = self.heads.get_mut(&key) else { return Some(loan) };
+        let depth = hosted.head.depth();
+        let Some(routed) = hosted.head.route_bare(now_us, op_id, loan.transfer) else {
+            return Some(loan);
+        };
+        // A divided head is watched already.
+        hosted.demand.note_request(depth);
+        self.post.lend(&hosted.routes, routed, loan);
+        None
     }
 
     /// Passes the report of a lane to its head, unless that is gone.

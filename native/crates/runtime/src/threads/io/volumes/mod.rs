@@ -1,9 +1,9 @@
 //! The volumes of one I/O thread: their ports, the heads and forwarders behind those, and the
 //! connections to stores and to other peers.
 //!
-//! The event loop passes every client request to [`Volumes::submit`], and every result that
-//! [`Volumes::run`] returns to [`Volumes::complete`]. There is no other way into a volume, and no
-//! other place that measures a request.
+//! The event loop passes every client request to [`Volumes::submit`] or [`Volumes::lend`], and every
+//! result that [`Volumes::run`] returns to [`Volumes::complete`]. There is no other way into a volume,
+//! and no other place that measures a request.
 
 mod cache;
 mod decryptions;
@@ -34,7 +34,7 @@ use decryptions::{Decryption, Decryptions};
 pub use heads::NewHead;
 use heads::{HeadTable, Requester};
 use lanes::{Balancer, LanePost, LaneTable, is_lane};
-pub use lanes::{Forced, LaneMessage, LaneSettings};
+pub use lanes::{ClientMemory, Forced, LaneMessage, LaneSettings, Lender, Loan};
 use network::Network;
 use port::Route;
 pub use port::{Completed, NewPort, NewRoute, PortKey, Ports};
@@ -118,7 +118,9 @@ pub struct Volumes {
     network: Network,
     cache: CacheIo,
     decryptions: Decryptions,
-    /// The requests that were decrypted, or were submitted to a port that does not exist.
+    /// The memory for the data of lent writes.
+    pool: BufferPool,
+    /// The requests that were decrypted, or were refused before they reached a head or a forwarder.
     finished: VecDeque<Finished>,
     notices: HeadSink,
     slow: Arc<SlowLog>,
@@ -140,6 +142,7 @@ impl Volumes {
             decryptions: Decryptions::new(parts.inbox.clone()),
             shared: SharedVolumes::new(parts.inbox, parts.budget),
             cache: CacheIo::new(parts.pool.clone()),
+            pool: parts.pool.clone(),
             network: Network::new(conns, parts.links, parts.shared_links, parts.pool),
             finished: VecDeque::new(),
             notices: parts.notices,
@@ -157,13 +160,31 @@ impl Volumes {
     pub fn submit(&mut self, port: PortKey, op_id: u64, op: ClientOp, context: &mut IoContext) {
         let now_us = context.now_us;
         context.busy_poll.on_started(now_us);
-        match self.ports.get(port).map(|port| port.route) {
-            Some(Route::Head(head)) => self.heads.submit(now_us, head, op_id, op),
-            Some(Route::Forwarder { .. }) => {
+        let Some(target) = self.ports.get_mut(port) else {
+            return self.refuse(port, op_id, ClientError::Closed);
+        };
+        match target.route {
+            Route::Head(head) => target.is_divided = self.heads.submit(now_us, head, op_id, op),
+            Route::Forwarder { .. } => {
                 self.shared.dispatch(now_us, port, SharedEvent::Request { op_id, op });
             }
-            None => self.refuse(port, op_id),
         }
+    }
+
+    /// Like [`Self::submit`], for a request whose data a lane may copy. A read that was delivered in that
+    /// way has no segments. A write whose data cannot be copied ends with [`ClientError::Interrupted`].
+    pub fn lend(&mut self, port: PortKey, op_id: u64, loan: Loan, context: &mut IoContext) {
+        let declined = match self.ports.get(port).map(|port| port.route) {
+            Some(Route::Head(head)) => self.heads.lend(context.now_us, head, op_id, loan),
+            Some(Route::Forwarder { .. }) | None => Some(loan),
+        };
+        if let Some(loan) = declined {
+            match loan.into_op(&self.pool) {
+                Some(op) => return self.submit(port, op_id, op, context),
+                None => self.refuse(port, op_id, ClientError::Interrupted),
+            }
+        }
+        context.busy_poll.on_started(context.now_us);
     }
 
     /// Passes the request of a gateway to a port's forwarder. One that is submitted ends like those of
@@ -173,14 +194,14 @@ impl Volumes {
             context.busy_poll.on_started(context.now_us);
             if !self.ports.get(port).is_some_and(|one| matches!(one.route, Route::Forwarder { .. }))
             {
-                return self.refuse(port, op_id);
+                return self.refuse(port, op_id, ClientError::Closed);
             }
         }
         self.shared.dispatch(context.now_us, port, SharedEvent::Gateway(request));
     }
 
-    fn refuse(&mut self, port: PortKey, op_id: u64) {
-        let verdict = Verdict::Done(Err(ClientError::Closed));
+    fn refuse(&mut self, port: PortKey, op_id: u64, error: ClientError) {
+        let verdict = Verdict::Done(Err(error));
         self.finished.push_back(Finished { port, op_id, verdict, trace: OpTrace::default() });
     }
 
@@ -330,6 +351,10 @@ impl Volumes {
                 LaneMessage::Instruct { key, instruction } => {
                     self.reset_backoffs(instruction.views(), now_us);
                     self.lanes.instruct(now_us, key, instruction, &mut self.heads.post);
+                }
+                LaneMessage::Lend { key, request, loan } => {
+                    let post = &mut self.heads.post;
+                    self.lanes.borrow(now_us, key, (request, loan), &self.pool, post);
                 }
                 LaneMessage::Start { key, front, lane, cache } => {
                     // This thread has not received the views that brought the lane's disks back.
@@ -602,6 +627,16 @@ impl Volumes {
             Route::Head(head) => self.heads.status(head),
             Route::Forwarder { .. } => self.shared.status(port, &self.heads),
         }
+    }
+}
+
+#[cfg(test)]
+impl Volumes {
+    /// Divides the head of a port among these threads, as if its latest request had found it so.
+    pub(super) fn divide(&mut self, port: PortKey, threads: Vec<usize>, now_us: u64) {
+        let port = self.ports.get_mut(port).expect("the port exists");
+        port.is_divided = true;
+        self.heads.divide(now_us, port.route.exclusive_head().expect("it has a head"), threads);
     }
 }
 

@@ -61,6 +61,8 @@ pub(super) struct Port {
     pub volume: VolumeId,
     pub meter: Meter,
     pub route: Route,
+    /// Whether the port's own head was divided at its latest request.
+    pub is_divided: bool,
 }
 
 /// The ports of one I/O thread. A volume has at most one.
@@ -80,6 +82,16 @@ impl Ports {
         self.iter().find(|(_, port)| port.volume == volume).map(|(key, _)| key)
     }
 
+    /// Returns whether the port's volume is busy enough to have lanes, so that its front ends should leave
+    /// their copies to other threads. It may be out of date.
+    pub fn is_divided(&self, key: PortKey) -> bool {
+        self.get(key).is_some_and(|port| port.is_divided)
+    }
+
+    pub(super) fn get_mut(&mut self, key: PortKey) -> Option<&mut Port> {
+        self.by_key.get_mut(&key)
+    }
+
     pub(super) fn get(&self, key: PortKey) -> Option<&Port> {
         self.by_key.get(&key)
     }
@@ -96,7 +108,8 @@ impl Ports {
         metrics: Arc<VolumeMetrics>,
         route: Route,
     ) {
-        self.by_key.insert(key, Port { volume, meter: Meter { name, metrics }, route });
+        let meter = Meter { name, metrics };
+        self.by_key.insert(key, Port { volume, meter, route, is_divided: false });
     }
 
     pub(super) fn remove(&mut self, key: PortKey) -> Option<Port> {

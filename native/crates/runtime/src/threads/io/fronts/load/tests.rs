@@ -139,7 +139,8 @@ impl Fixture {
     /// Drains the submitted operations, as (key, offset, length).
     fn submitted(&mut self) -> Vec<(u64, u64, u64)> {
         let requests = self.host.requests.drain(..);
-        requests.map(|one| (one.id.key(), one.op.range().start, one.op.data_bytes())).collect()
+        let ops = requests.map(|one| (one.id.key(), one.op.into_op()));
+        ops.map(|(key, op)| (key, op.range().start, op.data_bytes())).collect()
     }
 
     fn complete(&mut self, key: u64, result: OpResult, now_us: u64) {

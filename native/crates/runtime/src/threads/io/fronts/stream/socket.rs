@@ -4,7 +4,7 @@
 use std::io::IoSlice;
 use std::os::fd::{AsRawFd, OwnedFd};
 
-use io_uring::{opcode, types};
+use io_uring::{opcode, squeue, types};
 
 use super::{Connection, RECV, SEND};
 use crate::ring::{POLL_FIRST, Sends};
@@ -12,6 +12,8 @@ use crate::threads::io::fronts::FrontIo;
 
 /// The most buffers in one send.
 const SEND_PARTS_MAX: usize = 64;
+/// The size from which the copy of a send or a receive costs more than waking a worker of the ring.
+const OFFLOAD_BYTES_MIN: usize = 32 << 10;
 
 /// The message headers that the kernel reads during an operation. They live on the heap.
 struct Vectors {
@@ -32,6 +34,10 @@ pub struct Socket<C> {
     is_closed: bool,
     /// Whether receiving is paused for lack of buffer space, so a disconnect would go unnoticed.
     is_recv_paused: bool,
+    /// Whether the ring's kernel workers make the large copies, in order to relieve this thread.
+    pub offloads: bool,
+    /// The size of the latest receive. After a large one, more bytes are probably waiting.
+    received_bytes: usize,
 }
 
 impl<C: Connection> Socket<C> {
@@ -53,6 +59,8 @@ impl<C: Connection> Socket<C> {
             sends: Sends::default(),
             is_closed: false,
             is_recv_paused: false,
+            offloads: false,
+            received_bytes: 0,
         }
     }
 
@@ -88,8 +96,12 @@ impl<C: Connection> Socket<C> {
         let fd = types::Fd(self.fd.as_raw_fd());
         self.vectors.recv_header.msg_iov = self.vectors.recv.as_mut_ptr();
         self.vectors.recv_header.msg_iovlen = parts as _;
-        let entry =
-            opcode::RecvMsg::new(fd, &raw mut self.vectors.recv_header).ioprio(POLL_FIRST).build();
+        let recv = opcode::RecvMsg::new(fd, &raw mut self.vectors.recv_header);
+        let entry = if self.is_offloaded(self.received_bytes) {
+            recv.build().flags(squeue::Flags::ASYNC)
+        } else {
+            recv.ioprio(POLL_FIRST).build()
+        };
         let tag = io.tag(key, RECV);
         // SAFETY: the connection keeps its buffers in place until `received`, and the client is not
         // dropped until the completion.
@@ -124,14 +136,22 @@ impl<C: Connection> Socket<C> {
         let is_awaited = self.connection.is_ending()
             || self.connection.waits_for_memory()
             || !self.is_receiving
-            || has_more;
+            || has_more
+            || self.is_offloaded(length);
         let flags = self.sends.prepare(length, is_awaited);
-        let entry = opcode::SendMsg::new(fd, (&raw const self.vectors.send_header).cast())
+        let mut entry = opcode::SendMsg::new(fd, (&raw const self.vectors.send_header).cast())
             .flags(flags as u32)
             .build();
+        if self.is_offloaded(length) {
+            entry = entry.flags(squeue::Flags::ASYNC);
+        }
         // SAFETY: the connection keeps the slices in place until `advance`, the vectors are on the
         // heap, and the client is not dropped until the completion.
         unsafe { self.sends.start(entry, io.tag(key, SEND), io.reactor) };
+    }
+
+    fn is_offloaded(&self, bytes: usize) -> bool {
+        self.offloads && bytes >= OFFLOAD_BYTES_MIN
     }
 
     /// Returns whether the client has disconnected, polling the socket if receiving is paused. A
@@ -151,6 +171,7 @@ impl<C: Connection> Socket<C> {
     pub fn on_recv(&mut self, result: i32) {
         debug_assert!(self.is_receiving, "a completion has a receive");
         self.is_receiving = false;
+        self.received_bytes = usize::try_from(result).unwrap_or(0);
         match result {
             // SAFETY: the kernel has written `result` bytes to the receive buffers.
             1.. if !self.is_closed => unsafe { self.connection.received(result as usize) },

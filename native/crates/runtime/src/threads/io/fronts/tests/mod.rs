@@ -56,7 +56,16 @@ impl Host {
 
     /// Removes the newest request, and returns its key and operation.
     pub fn pop(&mut self) -> Option<(u64, ClientOp)> {
-        self.requests.pop().map(|request| (request.id.key(), request.op))
+        let Submission { id, op, .. } = self.requests.pop()?;
+        Some((id.key(), op.into_op()))
+    }
+}
+
+impl Submitted {
+    /// Returns the operation, which a port without lanes always receives.
+    pub fn into_op(self) -> ClientOp {
+        let Self::Op(op) = self else { panic!("the port has no lanes") };
+        op
     }
 }
 

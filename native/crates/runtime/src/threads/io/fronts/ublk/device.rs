@@ -8,7 +8,7 @@ use shoal_ublk::{Device, Request};
 
 use super::lanes::DeviceMemory;
 use crate::threads::io::fronts::space_wait::SpaceWait;
-use crate::threads::io::volumes::PortKey;
+use crate::threads::io::volumes::{Lender, PortKey};
 
 /// An opened ublk device that an I/O thread is to serve.
 pub struct NewDevice {
@@ -57,6 +57,8 @@ pub struct PendingOp {
     pub state: OpState,
     /// Whether it has been [`OpState::Held`].
     pub was_held: bool,
+    /// Set while it is [`OpState::Submitted`] as a loan.
+    pub lender: Option<Lender>,
 }
 
 /// The progress of a [`PendingOp`].

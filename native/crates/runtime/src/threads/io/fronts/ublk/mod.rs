@@ -86,6 +86,7 @@ impl FrontEnd for UblkFront {
                     request,
                     state: OpState::Parked,
                     was_held: false,
+                    lender: None,
                 });
                 self.admit(key, io);
             }
@@ -101,7 +102,8 @@ impl FrontEnd for UblkFront {
 
     fn on_result(&mut self, key: u64, result: OpResult, io: &mut FrontIo) -> Option<Completed> {
         let key = key as usize;
-        let PendingOp { queue, request, state, was_held } = self.ops[key];
+        let PendingOp { queue, request, state, was_held, .. } = self.ops[key];
+        let was_lent = self.ops[key].lender.is_some();
         if let OpState::Submitted(_) = state {
             self.take_back(key);
         }
@@ -119,14 +121,19 @@ impl FrontEnd for UblkFront {
                 self.finish(key, Err(libc::EIO), io);
                 self.fence_device(device, io);
             }
+            // A lane has copied the data.
+            Ok(ClientReply::Read(segments)) if was_lent && segments.is_empty() => {
+                self.finish(key, Ok(request::done_bytes(&request)), io);
+            }
             Ok(ClientReply::Read(segments)) => {
-                let given = request::give(&mut self.queues[queue].queue, &request, &segments);
+                let target = self.queues[queue].queue.data(request.tag);
+                let given = request::give(&target, request.len, &segments);
                 self.finish(key, given, io);
             }
             Err(ClientError::NoSpace) => {
                 if self.devices[self.queues[queue].device].space.holds(io.now_us) {
-                    self.ops[key] =
-                        PendingOp { queue, request, state: OpState::Held, was_held: true };
+                    self.ops[key].state = OpState::Held;
+                    self.ops[key].was_held = true;
                     self.space_retry_us.get_or_insert(io.now_us + SPACE_RETRY_US);
                     return None;
                 }
@@ -229,11 +236,12 @@ impl UblkFront {
         self.waiting = waiting;
     }
 
-    /// Takes a request back from the port to which it was submitted, and releases its memory. The
-    /// request then waits for the volume's next port.
+    /// Takes a request back from the port to which it was submitted, ends its loan and releases its
+    /// memory. The request then waits for the volume's next port.
     fn take_back(&mut self, key: usize) {
         let op = &mut self.ops[key];
         op.state = OpState::Parked;
+        op.lender = None;
         self.devices[self.queues[op.queue].device].memory.release(&op.request);
     }
 
@@ -245,6 +253,13 @@ impl UblkFront {
             op.state = OpState::Parked;
             return;
         };
+        if op.request.has_data() && io.ports.is_divided(port) {
+            let (loan, lender) = request::lend(&slot.queue, &op.request);
+            op.lender = Some(lender);
+            op.state = OpState::Submitted(port);
+            self.devices[slot.device].memory.add(&op.request);
+            return io.lend(port, key as u64, loan);
+        }
         match request::client_op(&slot.queue, &op.request, &self.pool) {
             Ok(Some(submitted)) => {
                 op.state = OpState::Submitted(port);

@@ -2,13 +2,18 @@
 //! kernel.
 
 use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
+use std::ops::Deref;
+use std::sync::Arc;
 
 use shoal_engine::client::{ClientError, ClientOp, OpKind, Segment};
+use shoal_engine::head::Transfer;
 use shoal_types::BLOCK_BYTES;
 use shoal_types::buffer::BufferPool;
-use shoal_ublk::{Op, Queue, Request};
+use shoal_ublk::{Device, Op, Queue, Request, RequestData};
 
 use crate::threads::io::fronts::discard;
+use crate::threads::io::volumes::{ClientMemory, Lender, Loan};
 
 /// The source of zeros for reads of holes.
 static ZEROS: [u8; 128 << 10] = [0; 128 << 10];
@@ -51,7 +56,7 @@ fn write(queue: &Queue, request: &Request, pool: &BufferPool) -> io::Result<Clie
     let end = lead + data_bytes(request) as usize;
     let mut buffer = pool.take(end);
     buffer.extend_zeros(lead);
-    queue.copy_from_request(request.tag, &mut buffer.spare_mut()[..end - lead])?;
+    queue.data(request.tag).copy_from_request(&mut buffer.spare_mut()[..end - lead])?;
     // SAFETY: the buffer holds `lead` zeros, followed by the bytes that the kernel just copied.
     unsafe { buffer.set_len(end) };
     Ok(ClientOp::Write { offset: request.offset, data: buffer.freeze().slice(lead..) })
@@ -61,14 +66,42 @@ fn write(queue: &Queue, request: &Request, pool: &BufferPool) -> io::Result<Clie
 ///
 /// # Errors
 /// The errno of a failed or partial copy.
-pub fn give(queue: &mut Queue, request: &Request, segments: &[Segment]) -> Result<u32, i32> {
+pub fn give(
+    target: &RequestData<impl Deref<Target = Device>>,
+    len: u64,
+    segments: &[Segment],
+) -> Result<u32, i32> {
     let total: usize = segments.iter().map(Segment::len).sum();
-    assert_eq!(total as u64, request.len, "a read is answered whole");
+    assert_eq!(total as u64, len, "a read is answered whole");
     let given = match segments {
-        [Segment::Data(data)] => queue.copy_to_request(request.tag, 0, data),
-        segments => queue.copy_to_request_vectored(request.tag, 0, &pieces(segments)),
+        [Segment::Data(data)] => target.copy_to_request(0, data),
+        segments => target.copy_to_request_vectored(0, &pieces(segments)),
     };
     given.map(|()| total as u32).map_err(|error| error.raw_os_error().unwrap_or(libc::EIO))
+}
+
+/// The data of a request, for a lane to copy.
+struct LentData {
+    data: RequestData<Arc<Device>>,
+    len: u64,
+}
+
+// SAFETY: `copy_from_request` initializes all of its buffer, or fails.
+unsafe impl ClientMemory for LentData {
+    fn take(&self, into: &mut [MaybeUninit<u8>]) -> bool {
+        self.data.copy_from_request(into).is_ok()
+    }
+
+    fn give(&self, segments: &[Segment]) -> bool {
+        give(&self.data, self.len, segments).is_ok()
+    }
+}
+
+/// Returns the loan for a request that has data.
+pub fn lend(queue: &Queue, request: &Request) -> (Loan, Lender) {
+    let is_write = request.op == Op::Write;
+    let transfer = Transfer { offset: request.offset, len: data_bytes(request), is_write };
+    Loan::new(transfer, LentData { data: queue.shared_data(request.tag), len: request.len })
 }
 
 fn pieces(segments: &[Segment]) -> Vec<IoSlice<'_>> {

@@ -16,6 +16,7 @@ use super::*;
 use crate::os::random;
 use crate::threads::io::IoMessage;
 use crate::threads::io::fronts::tests::Host;
+use crate::threads::io::tests::loans::{LendingClient, block_of, loan_suite};
 use crate::threads::io::tests::rig::{BLOCK, Rig, Route, VOLUME, VOLUME_BLOCKS};
 use crate::threads::io::tests::suite::{
     BURST, Outcome, QueueingClient, TestClient, front_end_suite, memory_budget_suite,
@@ -60,6 +61,11 @@ fn describe(file: &File, tag: u16, op: u32, block: u64) {
     file.write_all_at(&bytes, u64::from(tag) * 24).unwrap();
 }
 
+/// Returns the position of a tag's data. The driver's buffers begin at 2 GiB.
+fn buffer_of(tag: u16) -> u64 {
+    0x8000_0000 + (u64::from(tag) << 25)
+}
+
 /// The driver's side of one device.
 struct Driver(File);
 
@@ -94,9 +100,8 @@ impl Driver {
         // The newest command is used, so that each request after the first needs the previous commit.
         let fetch = rig.driver_commands.pop().expect("a tag is being fetched");
         describe(&self.0, fetch.detail, op, block);
-        // Zeros would become a hole, which needs no space. The driver's buffers begin at 2 GiB.
-        let buffer = 0x8000_0000 + (u64::from(fetch.detail) << 25);
-        self.0.write_all_at(&[7; BLOCK as usize], buffer).unwrap();
+        // Zeros would become a hole, which needs no space.
+        self.0.write_all_at(&block_of(7), buffer_of(fetch.detail)).unwrap();
         rig.complete_driver_command(fetch, 0);
     }
 }
@@ -113,7 +118,25 @@ impl QueueingClient for Driver {
     }
 }
 
+/// Successive requests have the last tag.
+impl LendingClient for Driver {
+    fn start_read(&mut self, rig: &mut Rig, block: u64) {
+        self.start(rig, READ, block);
+    }
+
+    fn fill_buffer(&mut self, byte: u8) {
+        self.0.write_all_at(&block_of(byte), buffer_of(DEPTH - 1)).unwrap();
+    }
+
+    fn buffer(&self) -> Vec<u8> {
+        let mut bytes = block_of(0);
+        self.0.read_exact_at(&mut bytes, buffer_of(DEPTH - 1)).unwrap();
+        bytes
+    }
+}
+
 front_end_suite!(suite, Driver);
+loan_suite!(loans, Driver);
 front_end_suite!(space, Driver, a_write_waits_a_limited_time_for_space);
 memory_budget_suite!(budget, Driver);
 

@@ -8,6 +8,7 @@
 mod client;
 mod export;
 mod merge;
+mod operations;
 mod socket;
 #[cfg(test)]
 mod tests;
@@ -19,23 +20,24 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
 use shoal_budget::{RequestBudget, Share};
-use shoal_engine::client::{ClientError, ClientOp, ClientReply, OpResult, Segment};
+use shoal_engine::client::{ClientError, ClientReply, OpResult};
 use shoal_types::VolumeId;
 use shoal_types::buffer::BufferPool;
-use shoal_vhost::{Device, Disk, Part, Step, Work};
+use shoal_vhost::{Device, Disk, LentPiece, Step};
 use slab::Slab;
 use tracing::warn;
 
 use client::{Client, End};
 use export::Export;
 use merge::{Merged, Merger};
+use operations::{client_op, part};
 use waits::{Awaited, ClientEvent, Waits};
 
-use super::{FrontEnd, FrontIo, FrontMessage, FrontParts, VolumeChange, discard};
+use super::{FrontEnd, FrontIo, FrontMessage, FrontParts, VolumeChange};
 use crate::clients::{self, Admission, LocalClients, Pass, Process, Protocol};
 use crate::ring::{FrontTag, Sender};
 use crate::threads::io::IoMessage;
-use crate::threads::io::volumes::{Completed, PortKey, VolumeMessage};
+use crate::threads::io::volumes::{Completed, Lender, PortKey, VolumeMessage};
 
 /// The most steps of one client in one iteration of the event loop.
 const STEPS_PER_TURN_MAX: usize = 128;
@@ -116,6 +118,14 @@ struct PendingOp {
     description: Completed,
     /// The size of the data that it writes or reads.
     data_bytes: u64,
+    /// Set if it is a loan, and has a requester.
+    lender: Option<Lender>,
+}
+
+impl PendingOp {
+    fn is_of(&self, client: usize) -> bool {
+        self.requester.is_some_and(|(owner, _)| owner == client)
+    }
 }
 
 /// The operations of one volume that are still in flight although their client has disconnected or
@@ -155,6 +165,11 @@ impl FrontEnd for VhostFront {
         match self.waits.complete(tag.key) {
             Some((Awaited::Connection(volume), listener)) => self.accept(volume, listener, io),
             Some((Awaited::Client(key, event), fd)) => {
+                // A message may change the guest's memory, or fence the device (rule V14).
+                if event == ClientEvent::Message {
+                    let own = self.ops.iter().filter(|(_, op)| op.is_of(key));
+                    own.filter_map(|(_, op)| op.lender.as_ref()).for_each(Lender::recall);
+                }
                 let handled = self.clients[key].on_event(event, fd, result, &mut self.waits, io);
                 let served = handled.and_then(|()| match event {
                     ClientEvent::Interrupt(_) => Ok(()),
@@ -168,7 +183,9 @@ impl FrontEnd for VhostFront {
 
     fn on_result(&mut self, key: u64, result: OpResult, io: &mut FrontIo) -> Option<Completed> {
         let op = self.ops.remove(key as usize);
-        let PendingOp { requester, others, volume, port, description, data_bytes } = op;
+        let PendingOp { requester, others, volume, port, description, data_bytes, lender } = op;
+        let was_lent = lender.is_some();
+        let is_refused = lender.is_some_and(|lender| result.is_err() && lender.is_refused());
         let Some((client, request)) = requester else {
             self.forget_orphan(volume, data_bytes);
             return None;
@@ -177,6 +194,9 @@ impl FrontEnd for VhostFront {
         let device = &mut self.clients[client].device;
         let mut requests = std::iter::once(request).chain(others);
         let done = match result {
+            Ok(ClientReply::Read(segments)) if was_lent && segments.is_empty() => {
+                device.complete_lent(request)
+            }
             Ok(ClientReply::Read(segments)) => device.complete(request, segments.iter().map(part)),
             Ok(ClientReply::Written | ClientReply::Flushed) => {
                 requests.try_for_each(|one| device.complete(one, std::iter::empty()))
@@ -191,6 +211,12 @@ impl FrontEnd for VhostFront {
                 requests.for_each(|one| device.retry(one));
                 self.touch(client);
                 self.park(port);
+                return None;
+            }
+            // The repetition uses the guest's present memory, or finds what is wrong with it.
+            Err(ClientError::Interrupted) if is_refused => {
+                device.retry(request);
+                self.touch(client);
                 return None;
             }
             Err(_) => requests.try_for_each(|one| device.fail(one)),
@@ -270,10 +296,17 @@ impl VhostFront {
         if !self.may_start(key) {
             return Ok(());
         }
+        let export = self.exports.get(&self.clients[key].volume);
+        let is_divided = export.is_some_and(|export| io.ports.is_divided(export.port));
         let mut merger = Merger::default();
         for _ in 0..STEPS_PER_TURN_MAX {
             if !self.clients[key].memory.has_room() {
                 break;
+            }
+            if is_divided && let Some((request, piece)) = self.clients[key].device.lend()? {
+                merger.take(&self.pool).map_or(Ok(()), |merged| self.submit(key, merged, io))?;
+                self.lend(key, request, piece, io);
+                continue;
             }
             let (request, work) = match self.clients[key].device.step(&self.pool)? {
                 Step::Start(request, work) => (request, work),
@@ -300,9 +333,29 @@ impl VhostFront {
         let requester = Some((key, request));
         let data_bytes = op.data_bytes();
         self.clients[key].memory.add(data_bytes);
-        let pending = PendingOp { requester, others, volume, port, description, data_bytes };
+        let pending =
+            PendingOp { requester, others, volume, port, description, data_bytes, lender: None };
         io.submit(port, self.ops.insert(pending) as u64, op);
         Ok(())
+    }
+
+    /// Submits a piece whose data its lane will copy.
+    fn lend(&mut self, key: usize, request: usize, piece: LentPiece, io: &mut FrontIo) {
+        let volume = self.clients[key].volume;
+        let port = self.exports[&volume].port;
+        let (loan, lender, description) = operations::lend(piece);
+        let data_bytes = description.length;
+        self.clients[key].memory.add(data_bytes);
+        let pending = PendingOp {
+            requester: Some((key, request)),
+            others: Vec::new(),
+            volume,
+            port,
+            description,
+            data_bytes,
+            lender: Some(lender),
+        };
+        io.lend(port, self.ops.insert(pending) as u64, loan);
     }
 
     /// Lets each client that waits for space repeat one request, if that is due.
@@ -401,7 +454,9 @@ impl VhostFront {
 
     fn orphan_ops_of(&mut self, key: usize) {
         for (_, op) in &mut self.ops {
-            if op.requester.take_if(|(client, _)| *client == key).is_some() {
+            if op.is_of(key) {
+                op.requester = None;
+                op.lender = None;
                 let none = || Orphans { count: 0, memory: self.budget.share() };
                 let orphans = self.orphans.entry(op.volume).or_insert_with(none);
                 orphans.count += 1;
@@ -569,24 +624,5 @@ impl VhostFront {
 
     fn volume_of(&self, port: PortKey) -> Option<VolumeId> {
         self.exports.iter().find(|(_, export)| export.port == port).map(|(volume, _)| *volume)
-    }
-}
-
-/// Returns the operation for a piece of work, or `None` if there is nothing to do.
-fn client_op(work: Work) -> Option<ClientOp> {
-    match work {
-        Work::Read { offset, len } => Some(ClientOp::Read { offset, len }),
-        Work::Write { offset, data } => Some(ClientOp::Write { offset, data }),
-        Work::Discard { offset, len } => discard(offset, len),
-        Work::Zero { offset, len } => Some(ClientOp::Zero { offset, len }),
-        Work::Flush => Some(ClientOp::Flush),
-    }
-}
-
-fn part(segment: &Segment) -> Part<'_> {
-    match segment {
-        Segment::Data(data) => Part::Data(data),
-        Segment::Zeros(len) => Part::Zeros(*len),
-        Segment::Allocated(_) | Segment::Unchanged(_) => unreachable!("a read returns its data"),
     }
 }

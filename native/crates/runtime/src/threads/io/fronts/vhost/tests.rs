@@ -8,8 +8,8 @@ use std::thread;
 
 use shoal_engine::client::OpKind;
 use shoal_engine::head::{Chain, HeadEvent, RateLimits};
-use shoal_vhost::Attachment;
 use shoal_vhost::testing::*;
+use shoal_vhost::{Attachment, Work};
 use vhost::vhost_user::message::{VhostUserConfigFlags, VhostUserHeaderFlag, VhostUserInflight};
 use vhost::vhost_user::{Frontend, VhostUserFrontend};
 use vhost::{VhostBackend, VhostUserMemoryRegionInfo, VringConfigData};
@@ -17,6 +17,7 @@ use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
 use super::*;
 use crate::threads::io::fronts::stream::tests::listener;
+use crate::threads::io::tests::loans::{LendingClient, block_of, check_rule, loan_suite};
 use crate::threads::io::tests::rig::{BLOCK, Rig, Route, VOLUME, VOLUME_BLOCKS, head_config};
 use crate::threads::io::tests::suite::{
     BURST, Outcome, QueueingClient, TestClient, front_end_suite, memory_budget_suite,
@@ -49,6 +50,16 @@ fn while_running<T: Send>(rig: &mut Rig, call: impl FnOnce() -> T + Send) -> T {
     });
     rig.run();
     result
+}
+
+fn share_memory(frontend: &Frontend, guest: &Guest) -> vhost::Result<()> {
+    frontend.set_mem_table(&[VhostUserMemoryRegionInfo {
+        memory_size: MEMORY_BYTES,
+        userspace_addr: CLIENT_BASE,
+        mmap_handle: guest.memory.as_raw_fd(),
+        ..Default::default()
+    }])?;
+    Ok(())
 }
 
 struct Machine {
@@ -87,12 +98,7 @@ impl Machine {
         let region = guest.region.as_ref().unwrap();
         let sizes = VhostUserInflight::new(region.metadata().unwrap().len(), 0, 1, ENTRIES);
         frontend.set_inflight_fd(&sizes, region.as_raw_fd())?;
-        frontend.set_mem_table(&[VhostUserMemoryRegionInfo {
-            memory_size: MEMORY_BYTES,
-            userspace_addr: CLIENT_BASE,
-            mmap_handle: guest.memory.as_raw_fd(),
-            ..Default::default()
-        }])?;
+        share_memory(frontend, guest)?;
         frontend.set_vring_num(0, ENTRIES)?;
         frontend.set_vring_base(0, guest.index(USED + 2))?;
         let rings = VringConfigData {
@@ -169,8 +175,56 @@ impl QueueingClient for Machine {
     }
 }
 
+impl LendingClient for Machine {
+    fn start_read(&mut self, _rig: &mut Rig, block: u64) {
+        self.guest.submit(0, READ, block * BLOCK, &[(DATA, BLOCK as u32)]);
+        self.kick.write(1).unwrap();
+    }
+
+    fn fill_buffer(&mut self, byte: u8) {
+        self.guest.write(DATA, &block_of(byte));
+    }
+
+    fn buffer(&self) -> Vec<u8> {
+        self.guest.read(DATA, BLOCK as usize)
+    }
+}
+
 front_end_suite!(suite, Machine);
 memory_budget_suite!(budget, Machine);
+loan_suite!(loans, Machine);
+
+#[test]
+fn a_lent_write_is_repeated_from_the_memory_that_has_replaced_its_own() {
+    check_rule(|| {
+        let (mut rig, _, mut machine) = started(Route::Lanes);
+        machine.fill_buffer(1);
+        rig.delay_lanes();
+        machine.submit(0, 2);
+        rig.run();
+        let rings = machine.guest.read(0, DATA as usize);
+        machine.guest.memory = memory_file(MEMORY_BYTES).unwrap();
+        machine.guest.write(0, &rings);
+        machine.fill_buffer(2);
+        while_running(&mut rig, || share_memory(&machine.frontend, &machine.guest)).unwrap();
+        let late = rig.end_delay();
+        rig.deliver(late);
+        assert_eq!((machine.guest.take_used(), rig.writes.len()), (Some((0, 0)), 1));
+        assert!(rig.written == block_of(2));
+    });
+}
+
+#[test]
+fn a_lane_that_finds_the_memory_truncated_writes_nothing_and_the_client_is_closed() {
+    let (mut rig, _, mut machine) = started(Route::Lanes);
+    rig.delay_lanes();
+    machine.submit(0, 2);
+    rig.run();
+    machine.guest.memory.set_len(DATA).unwrap();
+    let late = rig.end_delay();
+    rig.deliver(late);
+    assert_eq!((rig.writes.len(), rig.report().clients), (0, 0));
+}
 
 #[test]
 fn the_writes_of_a_closed_connection_keep_their_memory_until_they_end() {

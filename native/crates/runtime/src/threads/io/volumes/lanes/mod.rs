@@ -5,6 +5,7 @@
 //! each thread runs the lanes that have arrived there.
 
 mod balancer;
+mod loan;
 mod policy;
 mod post;
 
@@ -12,8 +13,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
-use shoal_engine::head::{HeadCommand, HeadEvent, Instruction, Lane};
+use shoal_engine::head::{BareRequest, HeadCommand, HeadEvent, Instruction, Lane};
 use shoal_types::VolumeId;
+use shoal_types::buffer::BufferPool;
 
 use super::HeadKey;
 use crate::os::clock::ThreadClock;
@@ -21,6 +23,7 @@ use crate::ring::Sender;
 use crate::threads::io::IoMessage;
 
 pub(super) use balancer::Balancer;
+pub use loan::{ClientMemory, Lender, Loan};
 pub(super) use policy::Demand;
 pub use policy::Forced;
 pub use post::LaneMessage;
@@ -53,6 +56,8 @@ pub struct Front {
 struct HostedLane {
     front: Front,
     lane: Box<Lane>,
+    /// The loans of its reads in flight, by the lane's ID for them.
+    reads: BTreeMap<u64, Loan>,
 }
 
 /// The lanes that run on one thread, by key. A thread has at most one for each busy volume.
@@ -73,7 +78,7 @@ impl LaneTable {
         lane: Box<Lane>,
         post: &mut LanePost,
     ) {
-        self.lanes.insert(key, HostedLane { front, lane });
+        self.lanes.insert(key, HostedLane { front, lane, reads: BTreeMap::new() });
         self.dispatch(now_us, key, HeadEvent::Tick, post);
     }
 
@@ -107,16 +112,43 @@ impl LaneTable {
         self.drive(key, post, |lane, commands| lane.obey(now_us, instruction, commands));
     }
 
+    /// Passes a lent request to a lane. The data of a write is copied now, and that of a read when it ends.
+    pub fn borrow(
+        &mut self,
+        now_us: u64,
+        key: HeadKey,
+        (request, loan): (BareRequest, Loan),
+        pool: &BufferPool,
+        post: &mut LanePost,
+    ) {
+        let Some(hosted) = self.lanes.get_mut(&key) else { return };
+        if !loan.transfer.is_write {
+            hosted.reads.insert(request.id(), loan);
+            self.instruct(now_us, key, request.into_instruction(None), post);
+        } else if let Some(data) = loan.take(pool) {
+            self.instruct(now_us, key, request.into_instruction(Some(data)), post);
+        } else {
+            self.drive(key, post, |lane, _| lane.refuse(&request));
+        }
+    }
+
     fn drive(
         &mut self,
         key: HeadKey,
         post: &mut LanePost,
         act: impl FnOnce(&mut Lane, &mut Vec<HeadCommand>),
     ) {
-        let Some(HostedLane { front, lane }) = self.lanes.get_mut(&key) else { return };
+        let Some(HostedLane { front, lane, reads }) = self.lanes.get_mut(&key) else { return };
         act(lane, &mut self.scratch);
         self.commands.extend(self.scratch.drain(..).map(|command| (key, *front, command)));
-        lane.take_reports().for_each(|report| post.report(*front, report));
+        for mut report in lane.take_reports() {
+            if let Some((id, result)) = report.result_mut()
+                && let Some(loan) = reads.remove(&id)
+            {
+                loan.deliver(result);
+            }
+            post.report(*front, report);
+        }
         if lane.has_ended() {
             self.lanes.remove(&key);
         }

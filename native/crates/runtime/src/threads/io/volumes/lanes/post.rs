@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use shoal_engine::head::{Instruction, Lane, LaneOrder, LaneReport};
+use shoal_engine::head::{BareRequest, Instruction, Lane, LaneOrder, LaneReport};
 use shoal_types::VolumeId;
 
-use super::{Front, LaneSettings};
+use super::{Front, LaneSettings, Loan};
 use crate::ring::{Reactor, Sender, Tag};
 use crate::threads::io::IoMessage;
 use crate::threads::io::volumes::{CacheDevice, HeadKey};
@@ -33,6 +33,11 @@ pub enum LaneMessage {
     Instruct {
         key: HeadKey,
         instruction: Instruction,
+    },
+    Lend {
+        key: HeadKey,
+        request: BareRequest,
+        loan: Loan,
     },
     Report {
         head: HeadKey,
@@ -99,6 +104,12 @@ impl LanePost {
                 self.push(thread, LaneMessage::Instruct { key, instruction });
             }
         }
+    }
+
+    /// Queues a lent request for the lane with this index.
+    pub fn lend(&mut self, routes: &LaneRoutes, (index, request): (u8, BareRequest), loan: Loan) {
+        let (thread, key) = routes.started[usize::from(index)];
+        self.push(thread, LaneMessage::Lend { key, request, loan });
     }
 
     /// Queues the report of a lane for its head.
