@@ -12,12 +12,13 @@ import { comparisonHeading, withSection } from '../io/page.ts'
 import { buildRevision, resolveCommit } from './revision.ts'
 import type { Sizes } from './setup.ts'
 import { compare, type Round, renderComparison } from './table.ts'
-import { runWorkloads, type Workload, workloads } from './workloads.ts'
+import { runWorkloads, type Workload, workloadGroups, workloads } from './workloads.ts'
 
 const allRows = Object.keys(workloads) as Workload[]
 const usage = `usage: npm run bench -- --against REV [OPTION...]
   --build-dir DIR  build REV in DIR and keep it, or reuse the build there (default: a temporary folder)
-  --rows A,B       measure only some of: ${allRows.join(', ')}
+  --rows A,B       measure only some of: ${allRows.join(', ')};
+                   all-lanes stands for the rows that show what lanes gain and cost
   --medium M       where the disks are: disk, or tmpfs for /dev/shm (default: disk)
   --rounds N       the number of ratios whose median is taken (default: 3)
   --size SIZE      the size of the filled volume (default: 2GiB, on tmpfs 512MiB)
@@ -49,7 +50,7 @@ function readOptions() {
     if (Number.isInteger(value) && value >= 1 && value <= max) return value
     throw new Error(`${values[name]} is not valid for --${name}`)
   }
-  const wanted = values.rows?.split(',') ?? allRows
+  const wanted = values.rows?.split(',').flatMap(name => workloadGroups[name] ?? name) ?? allRows
   const unknown = wanted.find(name => !(name in workloads))
   if (unknown !== undefined) throw new Error(`there is no row "${unknown}"`)
   if (!['disk', 'tmpfs'].includes(values.medium))

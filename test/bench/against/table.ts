@@ -75,14 +75,20 @@ const rows: Record<string, string> = {
   'neighbour-1m.beside_writes': '1 MiB writes at QD 32 beside writes at QD 1: IOPS',
   'neighbour-1m.reads': 'reads at QD 1 beside 1 MiB writes at QD 32: IOPS',
   'neighbour-1m.beside_reads': '1 MiB writes at QD 32 beside reads at QD 1: IOPS',
-  'lanes.write_busiest_us': '8 I/O threads, 4 KiB write, QD 256: µs of the busiest I/O thread',
-  'lanes.write_home_us': '8 I/O threads, 4 KiB write, QD 256: µs of the thread of the front end',
-  'lanes.write_all_us': '8 I/O threads, 4 KiB write, QD 256: µs of all I/O threads',
-  'lanes.write_data_us': '8 I/O threads, 4 KiB write, QD 256: µs of the data processes',
-  'lanes.read_busiest_us': '8 I/O threads, 4 KiB read, QD 256: µs of the busiest I/O thread',
-  'lanes.read_home_us': '8 I/O threads, 4 KiB read, QD 256: µs of the thread of the front end',
-  'lanes.read_all_us': '8 I/O threads, 4 KiB read, QD 256: µs of all I/O threads',
-  'lanes.read_data_us': '8 I/O threads, 4 KiB read, QD 256: µs of the data processes',
+  ...laneRows('lanes.nbd', 'NBD'),
+  ...laneRows('lanes.vhost', 'vhost-user'),
+  'ublk-lanes.write_busiest':
+    '8 I/O threads, ublk, 4 KiB write, QD 128: instructions of the busiest I/O thread',
+  'ublk-lanes.write_all':
+    '8 I/O threads, ublk, 4 KiB write, QD 128: instructions of all I/O threads',
+  'ublk-lanes.read_busiest':
+    '8 I/O threads, ublk, 4 KiB read, QD 128: instructions of the busiest I/O thread',
+  'ublk-lanes.read_all': '8 I/O threads, ublk, 4 KiB read, QD 128: instructions of all I/O threads',
+  'ublk-lanes.write_1': 'ublk, 4 KiB write, QD 1: instructions',
+  'ublk-lanes.read_1': 'ublk, 4 KiB read, QD 1: instructions',
+  'ublk-lanes.burst_threads': 'ublk, a burst of reads at QD 128: I/O threads at work',
+  'ublk-lanes.write_1_after': 'ublk, 4 KiB write, QD 1, after that burst: instructions',
+  'ublk-lanes.read_1_after': 'ublk, 4 KiB read, QD 1, after that burst: instructions',
   'shared-thread.reads': 'reads at QD 1 on the I/O thread of 4 KiB writes at QD 128: IOPS',
   'shared-thread.share': 'those reads ÷ the same reads alone',
   'shared-thread.writes': 'the writes beside those reads: IOPS',
@@ -105,6 +111,22 @@ const rows: Record<string, string> = {
   'restart.leader_ms': 'the same on the leader: ms',
   'version.times': '`shoal version` ÷ `node -e 0`',
   'version.cpu_times': '`shoal version` ÷ `node -e 0`, CPU time',
+}
+
+function laneRows(prefix: string, front: string): Record<string, string> {
+  const threads = {
+    busiest: 'the busiest I/O thread',
+    home: 'the home thread',
+    all: 'all I/O threads',
+    data: 'the data processes',
+  }
+  const entries = ['write', 'read'].flatMap(kind =>
+    Object.entries(threads).map(([key, name]) => [
+      `${prefix}_${kind}_${key}_us`,
+      `8 I/O threads, ${front}, 4 KiB ${kind}, QD 256: µs of ${name}`,
+    ]),
+  )
+  return Object.fromEntries(entries)
 }
 
 /** Returns a comparison for each figure that the rounds have measured. */

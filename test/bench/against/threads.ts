@@ -4,7 +4,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import type { PeerInfo } from '../../helpers/cluster/demo-cluster.ts'
 
 /** The name of each thread and its processor time in µs, by thread ID. */
-type Threads = Map<string, { name: string; us: number }>
+export type Threads = Map<string, { name: string; us: number }>
 
 /**
  * Starts a measurement on the peer that runs the head, which is the first, and on the others.

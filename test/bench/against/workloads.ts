@@ -24,6 +24,7 @@ import { measureLanes, measureSharedThread } from './lanes.ts'
 import { median } from './median.ts'
 import { measureMemory, measureRestart } from './processes.ts'
 import { createFilled, measureIo, quarter, type Setup, type Sizes, volumeName } from './setup.ts'
+import { measureUblkLanes } from './ublk-lanes.ts'
 
 /** The figures of one build in one round, by the keys that `rows` in ./table.ts uses. */
 export type Sample = Record<string, number>
@@ -62,6 +63,7 @@ export const workloads = {
   'neighbour-4k': (setup: Setup) => measureNeighbour(setup, 4096, 128),
   'neighbour-1m': (setup: Setup) => measureNeighbour(setup, 2 ** 20, 32),
   lanes: measureLanes,
+  'ublk-lanes': measureUblkLanes,
   'shared-thread': measureSharedThread,
   restore: measureRestore,
   rebuild: measureRebuild,
@@ -71,6 +73,21 @@ export const workloads = {
 }
 
 export type Workload = keyof typeof workloads
+
+/** The names that stand for several workloads. */
+export const workloadGroups: Record<string, Workload[]> = {
+  // What lanes gain and what they cost (docs/internals/lanes.md).
+  'all-lanes': [
+    'read-1',
+    'read-32',
+    'write-1',
+    'write-32',
+    'write-1m',
+    'lanes',
+    'ublk-lanes',
+    'shared-thread',
+  ],
+}
 
 /**
  * Starts three peers of each checkout in `roots`, and returns one sample for each. A workload runs on
@@ -83,7 +100,7 @@ export async function runWorkloads(roots: string[], names: Workload[], sizes: Si
   })
   const needsData = (name: Workload) =>
     !['memory', 'restart', 'version', 'create', 'codes', 'misses'].includes(name) &&
-    !['lanes', 'shared-thread'].includes(name) &&
+    !['lanes', 'ublk-lanes', 'shared-thread'].includes(name) &&
     !name.startsWith('new-')
   // The volumes of the earlier workloads still exist when a restore adds two more.
   const volumesPerDisk = names.includes('restore') && names.length > 1 ? 4 : 2.5

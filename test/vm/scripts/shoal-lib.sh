@@ -11,7 +11,7 @@ peers=
 # Emulation is slow, so a long lease prevents false failure detection.
 lease_ms=10000
 # A script may set these fields of the data configuration before it starts the peers.
-io_threads= poll_us=
+io_threads= lanes= poll_us=
 
 show_failure() { show_peers; }
 show_peers() {
@@ -43,6 +43,7 @@ unpack_cluster() {
   tar -xSf "$cluster.made/peers.tar" -C "$cluster"
   configure lease_ms "$lease_ms"
   configure io_threads "$io_threads"
+  configure lanes "$lanes"
   configure poll_us "$poll_us"
 }
 

@@ -2,22 +2,11 @@
 # system calls. test/bench/instructions.ts runs it with --icount, which makes one guest nanosecond equal to one
 # instruction. The server is the data process $1, with one replica on tmpfs, or else $SHOAL_VM_NULL_SERVER.
 # Prints one line per workload: DIRECTION DEPTH INSTRUCTIONS SYSTEM-CALLS.
-. "$SHOAL_ROOT/test/vm/scripts/shoal-lib.sh"
+. "$SHOAL_ROOT/test/vm/scripts/icount-lib.sh"
 # The writes fill the store's log several times, so they include their share of the folds.
 requests=8000
 traced_requests=1000
 tracing=/sys/kernel/tracing
-
-start_data_process() {
-  data_program=$1
-  # A polling thread would execute instructions while it waits.
-  poll_us=0
-  bring_up
-  touch /run/no-joins
-  attach p1 vol
-  server=$(pid_of p1)
-  fio --eta=never --name=fill --filename="$device" --direct=1 --rw=write --bs=1m --output=/run/fio.log || die "fio"
-}
 
 start_null_server() {
   modprobe ublk_drv
@@ -25,15 +14,6 @@ start_null_server() {
   server=$!
   until_true $hang_guard test -s /run/null-device || die "the null server did not start"
   device=$(cat /run/null-device)
-}
-
-# run_fio DIRECTION DEPTH REQUESTS: prints the nanoseconds per request.
-run_fio() {
-  fio --eta=never --name=job --filename="$device" --ioengine=io_uring --direct=1 --rw="rand$1" --bs=4k \
-    --iodepth="$2" --number_ios="$3" --size=64m --io_size=1t --norandommap --randrepeat=1 --thread \
-    --output-format=terse --terse-version=3 --output=/run/fio.terse || die "fio"
-  # In fio's terse format, fields 9 and 50 are the durations of the reads and of the writes in ms.
-  awk -F';' -v requests="$3" '{ printf "%d\n", ($9 + $50) * 1000000 / requests }' /run/fio.terse
 }
 
 # count_system_calls DIRECTION DEPTH: prints the server's system calls per request. Tracing costs
@@ -48,9 +28,6 @@ count_system_calls() {
   awk -v requests=$traced_requests '/^(entries|overrun):/ { calls += $2 } END { print calls / requests }' \
     $tracing/per_cpu/cpu0/stats
 }
-
-# A store folds its log after two idle seconds, which cost the guest nothing.
-wait_for_fold() { sleep 4; }
 
 mount -t tracefs none $tracing
 if [ $# -gt 0 ]; then start_data_process "$1"; else start_null_server; fi
