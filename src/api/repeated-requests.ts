@@ -27,6 +27,8 @@ export interface KeyedRequest {
   key: string
   caller: Caller
   content: unknown
+  /** See `Route.createsInDataProcess`. */
+  createsInDataProcess: boolean
 }
 
 /** Owns the replies to this peer's latest requests with a key. */
@@ -43,7 +45,8 @@ export class RepeatedRequests {
    * @throws ShoalError `conflict` with `data.is_repeated` if that has changed the cluster, and this peer
    *   lacks its reply; `bad_request` for a key that is too long.
    */
-  once({ key, caller, content }: KeyedRequest, run: () => Promise<unknown>): Promise<unknown> {
+  once(request: KeyedRequest, run: () => Promise<unknown>): Promise<unknown> {
+    const { key, caller, content } = request
     if (key.length > keyLengthMax)
       throw new ShoalError(
         'bad_request',
@@ -53,20 +56,36 @@ export class RepeatedRequests {
     const digest = createHash('sha256').update(identity).digest('hex').slice(0, 32)
     const known = this.#replies.get(digest)
     if (known) return known
-    const reply = this.#runUnlessApplied(digest, run)
+    const reply = this.#runUnlessApplied(digest, run, request.createsInDataProcess)
     this.#replies.set(digest, reply)
     if (this.#replies.size > repliesMax) this.#replies.delete(this.#replies.keys().next().value!)
     reply.catch(() => this.#replies.delete(digest))
     return reply
   }
 
-  async #runUnlessApplied(digest: string, run: () => Promise<unknown>): Promise<unknown> {
+  async #runUnlessApplied(
+    digest: string,
+    run: () => Promise<unknown>,
+    isRecordedAhead: boolean,
+  ): Promise<unknown> {
     const cluster = this.#cluster
     const own = `${digest} ${systemRandom.hex(4)}`
     const check = (state: ClusterState) => refuseApplied(state, digest, own)
     const writes = appliedRequests.edit(digest.slice(0, 2), (old = []) =>
       old.includes(own) ? old : [...old, own].slice(-keysPerDocumentMax),
     )
+    const recordAndRun = async (): Promise<unknown> => {
+      await cluster.change(state => {
+        check(state)
+        return writes(state)
+      })
+      return run().catch(async thrown => {
+        const withdraw = (old: string[] = []): string[] => old.filter(one => one !== own)
+        await cluster.change(appliedRequests.edit(digest.slice(0, 2), withdraw)).catch(() => null)
+        throw thrown
+      })
+    }
+    if (isRecordedAhead) return recordAndRun()
     const reply = await cluster.provided(check, run, { writes }).catch(async thrown => {
       // A simultaneous run may have caused this error, for example by taking the name.
       await cluster.tryCatchUp()

@@ -61,6 +61,11 @@ export interface Route<P = unknown, Q = unknown, B = unknown, R = unknown> {
    * run.
    */
   onlyAdds?: boolean
+  /**
+   * Whether the data process creates another object for each request. An `Idempotency-Key` is then
+   * recorded before the request, because it cannot be part of that commit.
+   */
+  createsInDataProcess?: boolean
   /** Whether the change has already been made. Such a request is not audited. */
   isRepeated?: (input: RouteInput<P, Q, B>) => Promise<boolean>
   /**
@@ -93,6 +98,7 @@ interface Schemas<P, Q, B, R> {
   role?: Role
   isReadOnly?: boolean
   onlyAdds?: boolean
+  createsInDataProcess?: boolean
   isRepeated?: (input: RouteInput<In<P>, In<Q>, In<B>>) => Promise<boolean>
   needsVoter?: boolean | 'no_witness'
   bodyBytesMax?: number
@@ -334,11 +340,12 @@ async function runChange(
   const isLoggedAhead = needsQuorum && !route.onlyAdds
   const key = request.headers[keyHeader]
   const { caller, params, query, body } = input
+  const { createsInDataProcess = false } = route
   const content = [route.endpoint, params, query, body]
   const run = () => runWithFixedNames(route, input, request, needsQuorum)
   const once =
     needsQuorum && typeof key === 'string'
-      ? () => repeated.once({ key, caller, content }, run)
+      ? () => repeated.once({ key, caller, content, createsInDataProcess }, run)
       : run
   return audited(input.services, request, isLoggedAhead, once)
 }

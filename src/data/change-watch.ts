@@ -75,8 +75,16 @@ export function differs(before: ClusterState, after: ClusterState): boolean {
   return [...parts].some(part => {
     if (bookkeeping.has(part) || before[part] === after[part]) return false
     if (part === 'documents') return !isDeepStrictEqual(bodiesOf(before), bodiesOf(after))
+    if (part === 'volumes') return volumesDiffer(before.volumes, after.volumes)
     return !isDeepStrictEqual(before[part], after[part])
   })
+}
+
+/** The plan of a reservation only prepares a change, and each of several equal requests makes one. */
+function volumesDiffer(before: VolumeRecord[], after: VolumeRecord[]): boolean {
+  const isSame = (old: VolumeRecord, at: number): boolean =>
+    old === after[at] || isDeepStrictEqual({ ...old, plan: null }, { ...after[at], plan: null })
+  return before.length !== after.length || !before.every(isSame)
 }
 
 function bodiesOf({ documents }: ClusterState): string[] {

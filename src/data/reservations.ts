@@ -8,7 +8,13 @@ import type { ClusterPort } from './cluster-port.ts'
 import { downDisks } from './presence.ts'
 import type { LocalDisk, StoreUsage } from './protocol.ts'
 import { type ClusterState, pgsOf, type SpaceNeed } from './state.ts'
-import type { Commit, Decide, Decision, Writes } from './transaction.ts'
+import {
+  asPreparation,
+  type Commit,
+  type Decide,
+  type Decision,
+  type Writes,
+} from './transaction.ts'
 
 /**
  * The details of the rejection `unreserved`, by which the cluster says that a command first needs
@@ -50,14 +56,16 @@ export async function withReservations(init: Reserving): Promise<unknown> {
         const count = unreserved ? (plans.get(unreserved.volume) ?? 0) : plansMax
         if (!unreserved || count === plansMax) throw thrown
         plans.set(unreserved.volume, count + 1)
-        await reserve(init, unreserved).catch(error => unreservedOf(error) ?? Promise.reject(error))
+        await asPreparation(() => reserve(init, unreserved)).catch(
+          error => unreservedOf(error) ?? Promise.reject(error),
+        )
       }
     }
   } catch (thrown) {
     // If the release fails too, the reservations expire by themselves.
     const release = { type: 'plan_reservation', need: null, is_confirmed: false } as const
     for (const volume of plans.keys())
-      await init.transaction({ ...release, volume }).catch(() => null)
+      await asPreparation(() => init.transaction({ ...release, volume })).catch(() => null)
     throw thrown
   }
 }

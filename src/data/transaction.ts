@@ -116,6 +116,11 @@ export async function withCondition<C, T>(
   }
 }
 
+/** Runs transactions that only prepare the change of an operation, and leave its conditions to that. */
+export function asPreparation<T>(work: () => Promise<T>): Promise<T> {
+  return conditions.run([], work)
+}
+
 function pendingConditions(ledger: Ledger): Condition[] {
   return (conditions.getStore() ?? []).filter(one => one.ledger === ledger && one.isPending)
 }

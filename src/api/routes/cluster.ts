@@ -218,6 +218,7 @@ export const clusterRoutes = {
     {
       endpoint: 'POST /v1/cluster/token',
       summary: 'Create a token with which one or more peers can join',
+      createsInDataProcess: true,
       body: Type.Object({
         ttl_ms: Default(
           Type.Integer({ minimum: 1_000, maximum: 86_400_000 }),

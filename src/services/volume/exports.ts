@@ -416,7 +416,9 @@ export class Exports {
       if (!exports.some(one => one.id === created.export_id)) noteChange()
       return created
     } catch (thrown) {
-      if (!isAttachedElsewhere(thrown)) throw thrown
+      if (!(thrown instanceof ShoalError)) throw thrown
+      // The data process names neither the volume nor its holder.
+      if (!isAttachedElsewhere(thrown) && thrown.data?.fault !== 'recycled') throw thrown
       this.#cluster.invalidate()
       const state = await this.#cluster.state()
       const record = findAttachable(state, volume, this.#init.selfId())

@@ -12,6 +12,7 @@ import { findVolume } from '../../../src/state/lookups.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { partsOf } from '../../helpers/fixtures/apply-command.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { PretendError } from '../../helpers/pretend-data.ts'
 
 const test = suite('transactions')
 const notes = new Collection<number>('note')
@@ -89,6 +90,53 @@ async function post(at: number, key: string, path: string, body: object) {
 test('a repeated export is not applied again, although the data process commits it', async () => {
   await post(0, 'one', '/v1/exports', { volume: 'db' })
   assert.ok((await post(1, 'one', '/v1/exports', { volume: 'db' })).data?.is_repeated)
+})
+
+test('simultaneous requests with one key create one join token', async () => {
+  await Promise.all([0, 1].map(at => post(at, 'one', '/v1/cluster/token', {})))
+  const calls = peers.flatMap(one => one.data.calls)
+  assert.is(calls.filter(one => one.method === 'cluster.token').length, 1)
+})
+
+test('a request for a join token that has failed can be repeated with its key', async () => {
+  peers[0]!.data.overrides.set('cluster.token', () => {
+    throw new PretendError('unavailable', 'not now')
+  })
+  assert.not.ok((await post(0, 'one', '/v1/cluster/token', {})).token)
+  assert.ok((await post(1, 'one', '/v1/cluster/token', {})).token)
+})
+
+function reportUsage(at: number, overcommitted_bytes: number): void {
+  const usage = { reservations_index: Number.MAX_SAFE_INTEGER, overcommitted_bytes }
+  peers[at]!.data.overrides.set('store.usage', () => ({ disks: { 1: usage, 2: usage, 3: usage } }))
+}
+
+test('a request whose reservation has failed can be repeated with its key', async () => {
+  const send = () => post(0, 'one', '/v1/volumes/db/provisioning', { thick: true })
+  reportUsage(0, 1)
+  assert.match(JSON.stringify(await send()), 'no_space')
+  reportUsage(0, 0)
+  assert.is((await send()).name, 'db')
+})
+
+test('of two simultaneous requests that reserve space, only one changes the volume', async () => {
+  for (const at of [0, 1]) reportUsage(at, 0)
+  const request = { params: { name: 'db' }, body: { thick: true } }
+  const replies = await Promise.all(peers.map(one => one.api.call('volume.set_thick', request)))
+  assert.equal(replies.map(one => (one as { changed?: boolean }).changed).sort(), [false, true])
+})
+
+test('an export that a deletion overtakes names the volume', async () => {
+  const { api, data } = peers[0]!
+  data.overrides.set('export.create', () => {
+    data.apply({ type: 'recycle_volume', volume: 1 })
+    throw new PretendError('invalid', 'volume: it is in the recycle bin', {
+      code: 'invalid',
+      fault: 'recycled',
+    })
+  })
+  const request = api.call('export.create', { body: { volume: 'db' } as never })
+  assert.match((await failure(request, 'not_found')).message, 'db')
 })
 
 test('a repetition that fails because of the first request says that it is one', async () => {
