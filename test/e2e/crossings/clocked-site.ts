@@ -59,7 +59,8 @@ export class ClockedSite extends Site {
   /** Starts `peers` peers with `disks` disks each, and creates the policies, the key and the hosts. */
   async start(peers: number, disks: number): Promise<void> {
     const counts = ['--peers', `${peers}`, '--disks', `${disks}`]
-    this.#upArguments = [...counts, '--disk-size', '192MiB', '--no-volume', ...timeout]
+    // A disk keeps 1/4096 of its size for the cluster state, which outgrows the minimum of 64 KiB.
+    this.#upArguments = [...counts, '--disk-size', '1GiB', '--no-volume', ...timeout]
     await this.restart()
     const failure_domain = peers > 1 ? 'peer' : 'disk'
     await createPolicy(this.api, 'two', { copies: 2, failure_domain, pg_count: 2 })

@@ -24,7 +24,7 @@ export async function waitForStateBackups(
   for (const { name, dir } of peers.map(peer => demo.peer(peer))) {
     for (const disk of disks) {
       const isSaved = async () =>
-        backupIndex(await startOf(join(dir, 'disks', disk))) >= index || undefined
+        backupIndex(await stateSlotsOf(join(dir, 'disks', disk))) >= index || undefined
       assert.ok(await poll(hangGuardMs, 500, isSaved), `${name} did not save state ${index}`)
     }
   }
@@ -39,6 +39,15 @@ function backupIndex(bytes: Buffer): number {
     newest = Math.max(newest, Number(bytes.readBigUInt64LE(cell + indexOffset)))
   }
   return newest
+}
+
+/** Reads both slots of a disk for the state backups, whose place the superblock records. */
+async function stateSlotsOf(path: string): Promise<Buffer> {
+  const slotsFieldOffset = 196
+  await using file = await open(path)
+  const { buffer: field } = await file.read(Buffer.alloc(16), { position: slotsFieldOffset })
+  const bytesAt = (at: number) => Number(field.readBigUInt64LE(at)) * backupHeader.cellBytes
+  return (await file.read(Buffer.alloc(bytesAt(8)), { position: bytesAt(0) })).buffer
 }
 
 /** Reads the first 64 MiB of a disk, which include the superblock, logs and state backups. */
