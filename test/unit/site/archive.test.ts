@@ -1,6 +1,7 @@
-// Tests a target in a real directory: its key without the marker, the marks of release 1.0, and a file
-// system that hangs.
+// Tests a target in a real directory: its key without the marker, the digests of parts, the marks of
+// release 1.0, and a file system that hangs.
 import { execFileSync } from 'node:child_process'
+import { createHash } from 'node:crypto'
 import {
   chmodSync,
   copyFileSync,
@@ -8,6 +9,7 @@ import {
   mkdirSync,
   mkdtempSync,
   readdirSync,
+  readFileSync,
   rmSync,
   statSync,
   writeFileSync,
@@ -88,6 +90,30 @@ test('a directory that is unmounted during a job is neither read as empty nor wr
   await failure(archive.objects.putText('data/part', 'data'), 'unavailable')
   assert.equal(readdirSync(dir), [])
 })
+
+for (const kind of ['plain', 'encrypted'] as const) {
+  test(`a restore compares the SHA-256 of every ${kind} part with that in its manifest`, async () => {
+    unpackGoldenTarget(kind, dir)
+    const archive = open(kind === 'encrypted' ? rightKey : null)
+    const { signal } = new AbortController()
+    const { links } = await archive.chain((await archive.backups('gold')).at(-1)!)
+    const parts = links.flatMap(link => link.parts.map(part => ({ link, part })))
+    assert.ok(parts.length > 1)
+    for (const { link, part } of parts) {
+      const load = async (digest: string) => {
+        const content = await archive.parts.load(link.identity!, { ...part, digest }, signal)
+        content?.part.close()
+        return content?.digest
+      }
+      const stored = readFileSync(join(dir, part.key))
+      const { digest } = (await archive.parts.verify(link.identity!, part, signal))!
+      if (kind === 'plain') assert.is(digest, createHash('sha256').update(stored).digest('hex'))
+      assert.is(await load(digest!), digest)
+      // The object is intact and has the right key, so only its digest shows that it is another one.
+      assert.is(await load('0'.repeat(64)), undefined)
+    }
+  })
+}
 
 test('junk at the position of a backup is not listed, so nothing advises its deletion', async () => {
   unpackGoldenTarget('plain', dir)
