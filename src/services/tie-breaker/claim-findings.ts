@@ -64,7 +64,7 @@ function holderFindings(
       {
         health: 'error',
         code: 'tie_break_lost',
-        message: `this peer was restored to a time at which it ran alone, and ${others} may have newer data`,
+        message: `this peer was restored to a time at which it ran alone, or was given up in a recovery, and ${others} may have newer data`,
         next: `start ${others}; this peer then catches up; only if that is impossible: shoal cluster recover --help`,
       },
     ]

@@ -129,6 +129,29 @@ export class TieBreakRecords {
     return Math.max(...numbers) > index
   }
 
+  /**
+   * Records that `peer` votes in this `incarnation` of the cluster, if a recovery has begun it (rule T12).
+   * @throws ShoalError `conflict` if a later one is recorded, because `peer` would then lose every claim.
+   */
+  async recordIncarnation(incarnation: number, peer: number): Promise<void> {
+    const recorded = (await this.lastRecovery())?.incarnation ?? 1
+    if (recorded > incarnation) {
+      throw new ShoalError('conflict', 'the tie-breaker knows of a later recovery of the cluster', {
+        why: 'if the recovered peers are permanently lost, set the tie-breaker again',
+      })
+    }
+    if (recorded === incarnation) return
+    await this.#requireMarker()
+    await this.#put('recovered', `${JSON.stringify({ peer, incarnation })}\n`)
+  }
+
+  /** Returns the last recovery that a voter has recorded, or null. */
+  async lastRecovery(): Promise<{ peer: number; incarnation: number } | null> {
+    const text = (await this.#read('recovered')) ?? ''
+    const fields = /^\{"peer":(\d+),"incarnation":(\d+)[,}]/.exec(text)
+    return fields && { peer: Number(fields[1]), incarnation: Number(fields[2]) }
+  }
+
   /** Returns the generation that a file names, or 0. */
   async #generationIn(name: 'opened' | 'newest'): Promise<number> {
     return Number(/"generation":(\d+)[,}]/.exec((await this.#read(name)) ?? '')?.[1] ?? 0)

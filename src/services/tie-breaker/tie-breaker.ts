@@ -128,13 +128,32 @@ export class TieBreaker {
   }
 
   /**
-   * Returns the peer that has won the tie-break of `generation`. A known loss is final. A known win
-   * is confirmed with the storage, because the other peer may have won since this one was restored.
+   * Returns the peer that has won the tie-break of `generation`. A peer that was given up in a recovery
+   * never wins (rule T12).
    */
   async #winnerOf(storage: Storage, generation: number, self: number): Promise<number> {
     const state = await this.#context.cluster.state()
-    if (isHolder(state, self) && state.tie_break!.generation.number === generation)
-      return this.#confirmHolder(state, storage, self)
+    const holds = isHolder(state, self) && state.tie_break!.generation.number === generation
+    const winner = await (holds
+      ? this.#confirmHolder(state, storage, self)
+      : this.#contest(state, storage, generation, self))
+    if (winner !== self) return winner
+    const recovery = await (await this.#open(storage)).lastRecovery()
+    if (!recovery || recovery.incarnation <= state.incarnation) return self
+    // This peer may have been restored to a time before its own recovery.
+    return recovery.peer === self ? otherMembers(state, self)[0]!.id : recovery.peer
+  }
+
+  /**
+   * Claims an open generation, and returns its winner. A known loss is final. A known win is confirmed
+   * with the storage, because the other peer may have won since this one was restored.
+   */
+  async #contest(
+    state: ClusterState,
+    storage: Storage,
+    generation: number,
+    self: number,
+  ): Promise<number> {
     const known = this.#answers.of(storage.id).find(one => one.generation === generation)
     if (known && known.winner !== self) return known.winner
     const unsafe = this.#unsafeCheck(state, storage)
@@ -213,7 +232,7 @@ export class TieBreaker {
     const watchMs = await recordDivergence(cluster)
     const storage = storageOf(state)
     if (!storage || state.voters.length > 2) return watchMs
-    const subject = `${storage.id} ${state.tie_break!.generation.number}`
+    const subject = `${storage.id} ${state.incarnation} ${state.tie_break!.generation.number}`
     if (subject !== this.#lastCheck.subject || clock.monotonicMs() >= this.#lastCheck.dueMs)
       await this.#check(state, storage, subject)
     const { error, dueMs } = this.#lastCheck
@@ -241,7 +260,7 @@ export class TieBreaker {
       this.#checking = undefined
       this.#failingSinceMs = undefined
     }
-    const running = this.#checking ?? this.#rehearse(storage, number, is_open)
+    const running = this.#checking ?? this.#rehearse(state, storage)
     this.#checking = running
     const release = () => {
       if (this.#checking === running) this.#checking = undefined
@@ -262,13 +281,15 @@ export class TieBreaker {
   }
 
   /**
-   * Records `generation` if it is open, repairs the records that this peer has seen, tests a claim, and
-   * returns the winner of `generation`.
+   * Records the incarnation and an open generation, repairs the records that this peer has seen, tests a
+   * claim, and returns the winner of the generation.
    */
-  async #rehearse(storage: Storage, generation: number, isOpen: boolean): Promise<number | null> {
+  async #rehearse(state: ClusterState, storage: Storage): Promise<number | null> {
+    const { number: generation, is_open } = state.tie_break!.generation
     const records = await this.#open(storage)
     try {
-      if (isOpen) await records.recordOpened(generation)
+      await records.recordIncarnation(state.incarnation, this.#context.selfId()!)
+      if (is_open) await records.recordOpened(generation)
       for (const answer of this.#answers.of(storage.id))
         if (await records.repair(answer.generation, answer.winner))
           this.#reportRepair(answer.generation)

@@ -163,7 +163,7 @@ async function withStorage() {
   }
   const records = new TieBreakRecords(new DirectoryBucket(share), storage.id)
   const folder = join(share, `tie-breaker-${storage.id}`)
-  return { cluster, start, storage, records, folder, close }
+  return { cluster, mutate: fixture.mutate, start, storage, records, folder, close }
 }
 
 test('after a restore of the storage, a loser stays one and a check repairs the records', async () => {
@@ -181,6 +181,41 @@ test('after a restore of the storage, a loser stays one and a check repairs the 
       return events.filter(event => event.code === 'tie_breaker_repaired').length === 2
     })
     assert.equal([await records.winner(1_000), await records.winner(1_001)], [1, 2])
+  } finally {
+    await close()
+  }
+})
+
+test('a peer that was given up in a recovery wins no claim, even if it ran alone', async () => {
+  const { mutate, start, storage, records, close } = await withStorage()
+  const winnerWith = async (holder: number | null) => {
+    const generation = { number: 7, is_open: holder === null, holder }
+    await mutate(state => Object.assign(state.tie_break!, { generation }))
+    const service = start()
+    await service.claim(7, storage)
+    return service.lastClaim
+  }
+  try {
+    assert.equal(await winnerWith(1), { generation: 7, winner: 1 })
+    await records.recordIncarnation(2, 2)
+    for (const holder of [1, null])
+      assert.equal(await winnerWith(holder), { generation: 7, winner: 2 })
+    assert.match(await messageOf(records.recordIncarnation(1, 1)), 'a later recovery')
+  } finally {
+    await close()
+  }
+})
+
+test('a recovered peer records its incarnation, and still wins', async () => {
+  const { mutate, start, storage, records, close } = await withStorage()
+  try {
+    const service = start()
+    await mutate(state => Object.assign(state, { incarnation: 2 }))
+    service.wake()
+    await until('the record', async () => (await records.lastRecovery()) !== null)
+    assert.equal(await records.lastRecovery(), { peer: 1, incarnation: 2 })
+    await service.claim(1_000, storage)
+    assert.equal(service.lastClaim, { generation: 1_000, winner: 1 })
   } finally {
     await close()
   }
