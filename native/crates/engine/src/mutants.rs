@@ -330,6 +330,10 @@ pub enum Mutant {
     LoneVoterNotConfirmed,
     /// A voter follows a leader that lacks its committed entries, because most voters were restored.
     RolledBackLeaderFollowed,
+    /// A peer notices restored voters only by the entries in its log and by the index of a grant.
+    TimelinesNotCompared,
+    /// A recovered cluster does not record its incarnation at the tie-breaker.
+    RecoveryNotRecorded,
     /// A disk without two intact headers of the cluster state serves after a recovery.
     UnknownStateTrusted,
     /// The stale replicas on a disk that reports late after a recovery keep their recorded rank.

@@ -94,8 +94,15 @@ fn messages() {
     let signer = PeerId(4);
     let last = 8;
     let entries = entries();
-    let delta =
-        crate::log_delta::LogDelta { cluster_id, incarnation, branch, signer, last, entries };
+    let delta = crate::log_delta::LogDelta {
+        cluster_id,
+        incarnation,
+        branch,
+        signer,
+        last,
+        entries,
+        timeline: Default::default(),
+    };
     let mut signed = Vec::new();
     let sealed = delta.seal(|message| {
         signed.extend(message);
@@ -132,6 +139,19 @@ fn tie_break_message() {
     assert_eq!(ServiceMessage::decode(&message.encode()).unwrap(), message);
 }
 
+#[test]
+fn message_with_a_timeline() {
+    let mut state = ClusterState::genesis(fixture::genesis()).unwrap();
+    let command = Command::SetPreferredZone { zone: None };
+    state.apply_empty(2);
+    state.apply(3, &Proposal { id: Hex([1; 16]), time_ms: 2, command }).unwrap();
+    state.apply_empty(4);
+    let timeline = TimelineTail::of(&state, 0);
+    let message = ServiceMessage::Raft { bytes: vec![9].into(), timeline };
+    check("meta-timeline-level-5.bin", &message.encode());
+    assert_eq!(ServiceMessage::decode(&message.encode()).unwrap(), message);
+}
+
 pub(crate) fn services() -> Vec<ServiceMessage> {
     use ServiceMessage as M;
     let id = Hex([1; 16]);
@@ -153,8 +173,9 @@ pub(crate) fn services() -> Vec<ServiceMessage> {
         offset_ms: Some(-27),
         skewed: vec![SkewedClock { peer: PeerId(28), offset_ms: 29 }],
     };
+    let timeline = TimelineTail::default;
     vec![
-        M::Raft { bytes: vec![9].into() },
+        M::Raft { bytes: vec![9].into(), timeline: timeline() },
         M::Propose { proposal },
         M::TakeHead { id, volume, process, generation, expected },
         M::NotProposed { id, why: ProposeRefused::NotLeader { leader: 10 } },
@@ -162,13 +183,16 @@ pub(crate) fn services() -> Vec<ServiceMessage> {
         M::Read { request: 11 },
         M::ReadAnswer { request: 11, index: 12 },
         M::Renew { sequence: 13, process, level: 1, wall_ms: 24, is_urgent: false },
-        M::Granted { sequence: 13, duration_ms: 4_000, applied: 14, time },
+        M::Granted { sequence: 13, duration_ms: 4_000, applied: 14, time, timeline: timeline() },
         M::EndSession { process },
         M::Report { disk, kind: ReportKind::StoreUnfit },
         M::Blamed { disk },
         M::Follow { request: FollowRequest { applied: 15 } },
-        M::Followed { reply: FollowReply::Entries { entries: entries() } },
-        M::Followed { reply: FollowReply::Snapshot { state: vec![16].into() } },
+        M::Followed { reply: FollowReply::Entries { entries: entries() }, timeline: timeline() },
+        M::Followed {
+            reply: FollowReply::Snapshot { state: vec![16].into() },
+            timeline: timeline(),
+        },
         M::NotLeader { leader: 17 },
         M::LostLog {},
         M::KeyWanted {},

@@ -1,16 +1,15 @@
 //! A signed run of committed log entries, which the leader publishes by gossip
 //! (`docs/internals/formats/meta.md`, "Log deltas"). The caller supplies the Ed25519 operations.
 
-use shoal_state::codec::{codec_struct, decode, encode_after};
+use shoal_state::codec::{Reader, codec_struct, encode_lowest};
 use shoal_state::hex::{ClusterId, PublicKey};
-use shoal_state::{Branch, ClusterState};
+use shoal_state::{Branch, ClusterState, TimelineTail};
 use shoal_types::PeerId;
 
 use crate::log_store::LogEntry;
 
 /// The limit on an encoded delta with its signature. It fits into one gossip message.
 pub const DELTA_BYTES_MAX: usize = 192 << 10;
-const VERSION: u8 = 1;
 /// The text that precedes the signed bytes of a delta, so that no other signature of a peer is
 /// valid for one.
 const CONTEXT: &[u8] = b"shoal log delta 1\0";
@@ -33,9 +32,11 @@ pub struct LogDelta {
     pub last: u64,
     /// The entries that end at `last`. Without any, the delta only announces that index.
     pub entries: Vec<LogEntry>,
+    /// The signer's history.
+    pub timeline: TimelineTail,
 }
 
-codec_struct!(LogDelta { cluster_id, incarnation, branch, signer, last, entries });
+codec_struct!(LogDelta { cluster_id, incarnation, branch, signer, last, entries, timeline since 5 });
 
 /// What gossip does with a delta that it has received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, ts_rs::TS)]
@@ -51,8 +52,10 @@ pub enum DeltaVerdict {
 
 impl LogDelta {
     /// Encodes the log entries for gossip, and appends the signature that `sign` returns for them.
+    /// The first byte is the level of the layout, which is the lowest that expresses the delta.
     pub fn seal(&self, sign: impl FnOnce(&[u8]) -> Signature) -> Vec<u8> {
-        let mut bytes = encode_after(&[CONTEXT, &[VERSION]].concat(), self);
+        let (level, mut bytes) = encode_lowest(&[CONTEXT, &[0]].concat(), self, u32::MAX);
+        bytes[CONTEXT.len()] = u8::try_from(level).expect("there are fewer than 256 levels");
         bytes.extend(sign(&bytes));
         bytes.split_off(CONTEXT.len())
     }
@@ -71,8 +74,9 @@ impl LogDelta {
             return Err(DeltaVerdict::Reject);
         }
         let (signed, signature) = bytes.split_last_chunk().ok_or(DeltaVerdict::Reject)?;
-        let body = signed.strip_prefix(&[VERSION]).ok_or(DeltaVerdict::Ignore)?;
-        let delta: Self = decode(body).map_err(|_| DeltaVerdict::Reject)?;
+        let (level, body) = signed.split_first().ok_or(DeltaVerdict::Ignore)?;
+        let reader = Reader::at_level(body, u32::from(*level)).map_err(|_| DeltaVerdict::Ignore)?;
+        let delta: Self = reader.get_last().map_err(|_| DeltaVerdict::Reject)?;
         let key = delta.voter_key(state).ok_or(DeltaVerdict::Ignore)?;
         let indexes = delta.entries.iter().rev().map(|entry| entry.index);
         let is_consecutive = indexes.eq((1..=delta.last).rev().take(delta.entries.len()));

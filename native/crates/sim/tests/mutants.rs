@@ -269,8 +269,10 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::UnverifiedReplicaLeftAlone, "plain,restores", 1),
     (Mutant::PositionNotAnnounced, "plain,restores", 1),
     (Mutant::ResumedPeerContinues, "plain,restores", 1),
-    (Mutant::RestartedVoterContinues, "plain,tie-breaker,restores", 2),
-    (Mutant::LoneVoterNotConfirmed, "plain,tie-breaker,restores", 1),
+    (Mutant::RestartedVoterContinues, "plain,tie-breaker,restores", 5),
+    (Mutant::LoneVoterNotConfirmed, "plain,tie-breaker,restores", 5),
+    (Mutant::RecoveryNotRecorded, "plain,tie-breaker,restores", 1),
+    (Mutant::TimelinesNotCompared, "plain,restores", 1),
     // These need the shortcuts of heads.
     (Mutant::DiscardHidesLaterWrite, "plain,shortcuts", 0),
     (Mutant::CombinedShardNotSent, "erasure,shortcuts", 0),

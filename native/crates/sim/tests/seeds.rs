@@ -221,6 +221,7 @@ fn seeds_with_read_leases_and_partial_passes_pass() {
 fn restored_machines_serve_no_outdated_data() {
     let report = run_seeds("plain,restores", sample(1..2, 200));
     assert!(report.to_string().contains("restore with late disks"));
+    assert!(report.to_string().contains("restored majority"));
 }
 
 #[test]

@@ -62,6 +62,7 @@ pub struct ClusterState {
     pub(crate) tasks: TaskControls,
     pub(crate) documents: Documents,
     pub(crate) recent: crate::RecentChanges,
+    pub(crate) timeline: crate::Timeline,
 }
 
 impl ClusterState {
@@ -117,6 +118,7 @@ impl ClusterState {
             tasks: Default::default(),
             documents: Default::default(),
             recent: Default::default(),
+            timeline: Default::default(),
         }
     }
 

@@ -24,7 +24,7 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 282] = [
+    pub const ALL: [Self; 284] = [
         Self::AbsentRolledAsZero, Self::ChildWithoutWatermark, Self::OldMappingAccepted, Self::SplitWithoutDrain,
         Self::RecoveryZeroesVolume, Self::SplitNotAdopted, Self::ClearOverBase, Self::ExtentsOfTopOnly,
         Self::DiscardHidesLaterWrite, Self::FailedDiscardEmptiesExtent, Self::FlattenSkipsDiscardedExtent,
@@ -61,6 +61,7 @@ impl Mutant {
         Self::ReplicaNotVerified, Self::CurrentReplicaIgnored, Self::VersionsNotCompared, Self::PartialReplicaTrusted,
         Self::RestoredJoinResumed, Self::UnverifiedReplicaLeftAlone, Self::PositionNotAnnounced,
         Self::ResumedPeerContinues, Self::EvictionsOverlap, Self::LoneVoterNotConfirmed, Self::RolledBackLeaderFollowed,
+        Self::TimelinesNotCompared, Self::RecoveryNotRecorded,
         Self::RestartedVoterContinues, Self::UnknownStateTrusted, Self::LateReplicaNotRanked, Self::LanesCutSeparately,
         Self::OneLaneReportsCut, Self::ReleasedBeforeLanes, Self::LaneLeavesWithRequests, Self::SequenceNotRaised,
         Self::SweepJoinedAtFastestLane, Self::CloneAccepted, Self::LeaderClockTrusted, Self::ClockStepFollowed,

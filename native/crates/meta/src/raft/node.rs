@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use raft::{RawNode, StateRole};
 use shoal_state::codec::DecodeError;
-use shoal_state::{ClusterState, ConfChange, Proposal};
+use shoal_state::{ClusterState, ConfChange, Proposal, TimelineTail};
 use shoal_types::PeerId;
 
 use super::admit::{Refused, admit};
@@ -503,6 +503,11 @@ impl<S: LogStore> RaftNode<S> {
     pub fn applied_after(&self, index: u64, bytes_max: usize) -> Option<Vec<LogEntry>> {
         let applied = self.state()?.index();
         self.raw.store().after(index, applied, bytes_max)
+    }
+
+    /// Returns this node's history for a peer that has applied at least `index` (rule 60).
+    pub fn timeline_from(&self, index: u64) -> TimelineTail {
+        self.state().map(|state| TimelineTail::of(state, index)).unwrap_or_default()
     }
 
     /// Stops the node and returns its log, which still holds its term, vote and entries.

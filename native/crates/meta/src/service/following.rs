@@ -152,7 +152,7 @@ impl Following {
             return cx.redirect(from);
         };
         if !reply.is_empty() || self.held.len() >= HELD_MAX {
-            cx.send(from, ServiceMessage::Followed { reply });
+            send_reply(cx, from, request, reply);
         } else {
             self.held.insert(from, (request, cx.now_ms() + cx.config.follow_hold_ms));
         }
@@ -163,7 +163,7 @@ impl Following {
         self.held.retain(|peer, (request, _)| {
             let reply = cx.replica.node.as_ref().and_then(|node| build_reply(node, *request));
             let Some(reply) = reply.filter(|reply| !reply.is_empty()) else { return true };
-            cx.send(*peer, ServiceMessage::Followed { reply });
+            send_reply(cx, *peer, *request, reply);
             false
         });
     }
@@ -172,11 +172,21 @@ impl Following {
     /// alive.
     fn release_held<S: LogStore>(&mut self, cx: &mut Context<S>) {
         let now_ms = cx.now_ms();
-        for (peer, _) in self.held.extract_if(.., |_, (_, until)| *until <= now_ms) {
-            let reply = FollowReply::Entries { entries: vec![] };
-            cx.send(peer, ServiceMessage::Followed { reply });
+        for (peer, (request, _)) in self.held.extract_if(.., |_, (_, until)| *until <= now_ms) {
+            send_reply(cx, peer, request, FollowReply::Entries { entries: vec![] });
         }
     }
+}
+
+fn send_reply<S: LogStore>(
+    cx: &mut Context<S>,
+    to: PeerId,
+    request: FollowRequest,
+    reply: FollowReply,
+) {
+    let node = cx.replica.node.as_ref();
+    let timeline = node.map(|node| node.timeline_from(request.applied)).unwrap_or_default();
+    cx.send(to, ServiceMessage::Followed { reply, timeline });
 }
 
 impl<S: LogStore> MetaService<S> {

@@ -16,6 +16,7 @@ use crate::log_delta::{DELTA_BYTES_MAX, DeltaVerdict, LogDelta, Signature};
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
 use crate::service::context::Context;
+use crate::service::recovery::has_other_history;
 use crate::service::{Arrivals, LogSource, MetaService, Now};
 
 /// The most log entries that the leader publishes by gossip to catch up. If it is further behind,
@@ -149,13 +150,14 @@ impl<S: LogStore> MetaService<S> {
         if entries.len() == 1 && encode(&entries).len() > ENTRY_BYTES_MAX {
             entries.clear();
         }
+        let timeline = node.timeline_from(after);
         let cluster_id = state.cluster_id();
         let incarnation = state.incarnation();
         let branch = state.branch();
         let signer = self.cx.config.peer;
         self.gossip.published = last;
         self.gossip.traffic.deltas_published += 1;
-        Some(LogDelta { cluster_id, incarnation, branch, signer, last, entries })
+        Some(LogDelta { cluster_id, incarnation, branch, signer, last, entries, timeline })
     }
 
     /// Processes bytes from gossip, which are not trusted. See [`LogDelta::open`] for `verify`.
@@ -227,6 +229,10 @@ impl<S: LogStore> MetaService<S> {
                 || self.recovery.is_superseded(&self.cx)
             {
                 continue;
+            }
+            if has_other_history(&self.cx, delta.signer, &delta.timeline) {
+                self.recovery.withdraw_from(delta.signer, &mut self.lease, &mut self.cx.outbox);
+                break;
             }
             let followed = self
                 .cx

@@ -8,7 +8,7 @@ use shoal_local::ReportKind;
 use shoal_state::codec::{DecodeError, Reader, codec_enum, encode_lowest};
 use shoal_state::hex::{Hex, ProcessNonce, ProposalId};
 use shoal_state::level;
-use shoal_state::{Outcome, Proposal};
+use shoal_state::{Outcome, Proposal, TimelineTail};
 use shoal_types::{DiskId, HeadEpoch, VolumeId};
 
 use crate::follow::{FollowReply, FollowRequest};
@@ -23,6 +23,8 @@ pub enum ServiceMessage {
     Raft {
         /// An encoded [`crate::raft::RaftMessage`].
         bytes: Bytes,
+        /// The sender's history, if it leads.
+        timeline: TimelineTail,
     },
     /// Forwards a proposal to the leader.
     Propose {
@@ -85,6 +87,8 @@ pub enum ServiceMessage {
         applied: u64,
         /// The cluster time.
         time: TimeReport,
+        /// The leader's history.
+        timeline: TimelineTail,
     },
     /// Releases the sender's lease. Its heads must have stopped serving before this is sent.
     EndSession {
@@ -113,6 +117,8 @@ pub enum ServiceMessage {
     Followed {
         /// The entries or the snapshot.
         reply: FollowReply,
+        /// The sender's history.
+        timeline: TimelineTail,
     },
     /// Redirects a request, because the sender is not the leader or not a Raft member.
     NotLeader {
@@ -205,6 +211,16 @@ impl ServiceMessage {
         self.encode_for(level::supported())
     }
 
+    /// Returns the sender's history, if the recipient may build on it.
+    pub fn timeline(&self) -> Option<&TimelineTail> {
+        match self {
+            Self::Raft { timeline, .. }
+            | Self::Granted { timeline, .. }
+            | Self::Followed { timeline, .. } => Some(timeline),
+            _ => None,
+        }
+    }
+
     /// Returns the ID in an encoded [`Self::Propose`] of any level.
     pub fn peek_proposal_id(bytes: &[u8]) -> Option<ProposalId> {
         const PROPOSE_TAG: u8 = 2;
@@ -229,19 +245,19 @@ impl ServiceMessage {
 
 // The tag 40 is retired.
 codec_enum!(ServiceMessage: u8 {
-    1 => Raft { bytes },
+    1 => Raft { bytes, timeline since 5 },
     2 => Propose { proposal },
     3 => TakeHead { id, volume, process, generation, expected },
     4 => NotProposed { id, why },
     5 => Read { request },
     6 => ReadAnswer { request, index },
     7 => Renew { sequence, process, level, wall_ms, is_urgent since 3 },
-    8 => Granted { sequence, duration_ms, applied, time },
+    8 => Granted { sequence, duration_ms, applied, time, timeline since 5 },
     9 => EndSession { process },
     10 => Report { disk, kind },
     11 => Blamed { disk },
     12 => Follow { request },
-    13 => Followed { reply },
+    13 => Followed { reply, timeline since 5 },
     14 => NotLeader { leader },
     15 => LostLog {},
     16 => KeyWanted {},

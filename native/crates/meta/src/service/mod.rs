@@ -56,7 +56,7 @@ pub use self::message::{ProposeRefused, ServiceMessage};
 use self::proposals::{Pending, Proposals};
 use self::reads::{Purpose, Reads};
 use self::reconnect::LeaderWatch;
-use self::recovery::{Recovery, Survey};
+use self::recovery::{Recovery, Survey, has_other_history};
 pub use self::recovery::{RecoveryBase, Rival, STORES_OPEN_LEASES};
 use self::restricted::{RestrictedClients, install_view};
 pub use self::schedule::TickSchedule;
@@ -244,6 +244,10 @@ impl<S: LogStore> MetaService<S> {
             }
             Err(_) => return Ok(()),
         };
+        if message.timeline().is_some_and(|theirs| has_other_history(&self.cx, from, theirs)) {
+            self.recovery.withdraw_from(from, &mut self.lease, &mut self.cx.outbox);
+            return Ok(());
+        }
         self.leadership.sessions.record_contact(from, self.cx.now_ms());
         self.handle(from, message)?;
         self.settle()
@@ -445,7 +449,7 @@ impl<S: LogStore> MetaService<S> {
         use ServiceMessage as M;
         let cx = &mut self.cx;
         match message {
-            M::Raft { bytes } => self.step(from, &bytes)?,
+            M::Raft { bytes, .. } => self.step(from, &bytes)?,
             M::Propose { proposal } => self.lead(|it, own| it.on_propose(own, from, proposal))?,
             M::TakeHead { id, volume, process, generation, expected } => {
                 let request = HeadRequest { id, volume, process, generation, expected };
@@ -464,7 +468,7 @@ impl<S: LogStore> MetaService<S> {
                 self.clock.record_wall_clock(from, wall_ms, cx.now());
                 self.on_renew(from, sequence, process, level, is_urgent)?;
             }
-            M::Granted { sequence, duration_ms, applied, time } => {
+            M::Granted { sequence, duration_ms, applied, time, .. } => {
                 self.on_granted(from, sequence, duration_ms, applied, Some(time));
             }
             M::EndSession { process } => self.leadership.on_end_session(cx.state(), from, process),
@@ -479,7 +483,7 @@ impl<S: LogStore> MetaService<S> {
             }
             M::Blamed { disk } => cx.outbox.push(Output::Blamed { disk }),
             M::Follow { request } => self.on_follow(from, request),
-            M::Followed { reply } => self.on_followed(from, reply)?,
+            M::Followed { reply, .. } => self.on_followed(from, reply)?,
             M::View { state, answer } => {
                 let Some((id, why)) = install_view(cx, state, answer)? else { return Ok(()) };
                 self.on_not_proposed(id, why);
@@ -622,7 +626,10 @@ impl<S: LogStore> MetaService<S> {
 
     fn apply_effects(&mut self, effects: Effects) {
         for (to, bytes) in effects.send {
-            self.cx.send(to, ServiceMessage::Raft { bytes: bytes.into() });
+            let leader = self.cx.replica.node.as_ref().filter(|node| node.is_leader());
+            let timeline = leader.map(|node| node.timeline_from(node.matched_by(to)));
+            let timeline = timeline.unwrap_or_default();
+            self.cx.send(to, ServiceMessage::Raft { bytes: bytes.into(), timeline });
         }
         for entry in effects.applied {
             self.on_applied(entry);

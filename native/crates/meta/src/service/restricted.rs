@@ -199,7 +199,9 @@ impl Client {
         };
         self.poll = None;
         match reply {
-            Some(reply) => cx.send(peer, ServiceMessage::Followed { reply }),
+            Some(reply) => {
+                cx.send(peer, ServiceMessage::Followed { reply, timeline: Default::default() })
+            }
             None => cx.redirect(peer),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use shoal_meta::service::ServiceMessage;
 use shoal_types::VolumeId;
 
 use super::paths::{Paths, Via};
@@ -9,6 +10,7 @@ use crate::plan::Plan;
 
 /// A message size above that of an acknowledgement and below that of a state update.
 const LONG_BYTES: usize = 128;
+const LEVEL_WITHOUT_TIMELINES: u32 = 4;
 /// Extra latency of a long message.
 const LONG_MESSAGE_DELAY_US: u64 = 1_500_000;
 
@@ -112,10 +114,10 @@ impl Network {
         clogged.filter(|(until, _)| *until > now_us).map_or(0, |(_, extra)| *extra)
     }
 
-    /// Returns the extra latency of a metadata message of `bytes` bytes to peer `to`.
-    pub fn long_message_delay_us(&self, to: u64, bytes: usize) -> u64 {
+    /// Returns the extra latency of a metadata message to peer `to`.
+    pub fn long_message_delay_us(&self, to: u64, message: &[u8]) -> u64 {
         let is_hit = |one: &ForcedTakeover| one.partial_heal_us.is_some() && one.side.contains(&to);
-        let is_delayed = bytes > LONG_BYTES && self.forced_takeover.as_ref().is_some_and(is_hit);
+        let is_delayed = self.forced_takeover.as_ref().is_some_and(is_hit) && is_long(message);
         if is_delayed { LONG_MESSAGE_DELAY_US } else { 0 }
     }
 
@@ -140,4 +142,11 @@ pub struct ForcedTakeover {
     /// From this time metadata messages cross the partition again. If set, long messages to the
     /// partitioned peers are delayed, also after the partition ends.
     pub partial_heal_us: Option<u64>,
+}
+
+/// Returns whether a metadata message is long. Its timeline does not count, so that a grant overtakes entries.
+fn is_long(bytes: &[u8]) -> bool {
+    let message = ServiceMessage::decode(bytes).ok().filter(|one| one.timeline().is_some());
+    let without_timeline = message.map(|one| one.encode_for(LEVEL_WITHOUT_TIMELINES).len());
+    without_timeline.unwrap_or(bytes.len()) > LONG_BYTES
 }

@@ -3,7 +3,7 @@
 
 use shoal_meta::hex::{ClusterId, Hex, ProcessNonce};
 use shoal_meta::log_store::{DirLog, MemDir};
-use shoal_meta::raft::Fatal;
+use shoal_meta::raft::{Fatal, bootstrap_recovered};
 use shoal_meta::service::{MetaService, Now, ServiceConfig, ServiceInit};
 use shoal_meta::state::{Branch, ClusterState};
 use shoal_types::rng::SeededRng;
@@ -55,6 +55,15 @@ impl Node {
         self.nonce = new_nonce(rng);
         self.handshake = Handshake::from_config(self.config_incarnation);
         self.dir.crash(|bound| rng.below(bound));
+    }
+
+    /// Writes the files from which the stopped `peer` starts the incarnation of the recovered `state`.
+    /// `term` is its last Raft term.
+    pub fn install_recovered_state(&mut self, peer: u64, state: &ClusterState, term: u64) {
+        self.config_incarnation = state.incarnation();
+        self.handshake = Handshake::from_config(state.incarnation());
+        let mut log = DirLog::open(self.dir.clone(), CLUSTER, id_of(peer).0);
+        bootstrap_recovered(&mut log, state, term).expect("the next incarnation can be written");
     }
 
     /// Returns the cluster state that this peer has applied.

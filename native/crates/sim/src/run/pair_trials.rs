@@ -178,7 +178,7 @@ impl Simulation {
 
     /// Restarts a voter that the other cannot confirm, and gives it the operator's consent to continue (rules T9
     /// and T11).
-    fn restart_with_consent(&mut self, peer: u64, cx: &mut Context) {
+    pub(super) fn restart_with_consent(&mut self, peer: u64, cx: &mut Context) {
         self.restart(peer, cx);
         self.pass(WATCH_US, cx);
         self.cluster.drive(peer, cx, |service, now| service.continue_alone(now).map(drop));

@@ -1,17 +1,18 @@
 //! The trials of the feature `restores`, which follow the final checks. Machines of the converged cluster
 //! return to an image at the moments at which the comparison of replicas alone cannot reveal that
-//! (`docs/internals/protocol.md`, rules 57 to 59, and rules T9 and T11 of the tie-breaker).
+//! (`docs/internals/protocol.md`, rules 57 to 60, and rules T9 to T12 of the tie-breaker).
 
+use shoal_meta::hex::Hex;
 use shoal_meta::local::LogPositions;
-use shoal_meta::state::{ClusterState, MemberState};
+use shoal_meta::state::{ClusterState, Command, MemberState, Severity};
 use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, VolumeId};
 
-use super::Simulation;
 use super::way_out::submit;
+use super::{HEAL_US, Simulation};
 use crate::Features;
 use crate::checks::leads_alone;
-use crate::context::{CommittedState, Context};
+use crate::context::{CommittedState, Context, id_of};
 use crate::plan::Plan;
 use crate::store::Snapshot;
 
@@ -19,6 +20,8 @@ use crate::store::Snapshot;
 const REST_US: u64 = 3_000_000;
 /// The time in which the leader would evict a member that is absent, or a voter would continue alone.
 const WATCH_US: u64 = 25_000_000;
+/// The time between two proposals that only advance the log.
+const EVENT_INTERVAL_US: u64 = 20_000;
 
 /// The contents of some disks at one instant.
 type Images = Vec<(DiskId, Snapshot)>;
@@ -57,10 +60,13 @@ impl Simulation {
         if !cx.is_running() {
             return;
         }
-        if cx.plan.has_tie_breaker {
-            self.try_restored_voter(cx);
-        } else {
+        if !cx.plan.has_tie_breaker {
             self.try_all_replicas(cx);
+            self.try_restored_majority(cx);
+        } else if cx.rng.percent(40) {
+            self.try_given_up_voter(cx);
+        } else {
+            self.try_restored_voter(cx);
         }
     }
 
@@ -158,6 +164,102 @@ impl Simulation {
         cx.counts.add_fault(if was_alone { "restored only voter" } else { "restored voter" });
     }
 
+    /// All peers but one return to images of their consensus logs. They commit more entries than they have
+    /// lost, and sometimes compact their logs, before that peer returns. It must keep its history.
+    fn try_restored_majority(&mut self, cx: &mut Context) {
+        if !cx.is_running() || cx.voters().len() < 3 {
+            return;
+        }
+        self.leave_single_history(cx);
+        let victim = cx.rng.below(cx.admitted_peers);
+        let others = (0..cx.admitted_peers).filter(|peer| *peer != victim);
+        let image_of =
+            |peer| (peer, cx.nodes[peer].dir.copy(), cx.nodes[peer].cached_state.clone());
+        let images: Vec<_> = others.map(image_of).collect();
+        self.commit_events("lost", 4, cx);
+        self.await_that("a peer misses events", cx, |cx| count_events(victim, "lost", cx) > 0);
+        // The peer saves its commit index with the next entries, and its cached state after a while.
+        self.commit_events("filler", 1, cx);
+        self.pass(REST_US, cx);
+        self.crash_all(cx);
+        for (peer, dir, cached_state) in images {
+            cx.nodes[peer].dir = dir;
+            cx.nodes[peer].cached_state = cached_state;
+            self.restart(peer, cx);
+        }
+        let count = *cx.rng.pick(&[12, 150]).expect("there are two");
+        self.commit_events("instead", count, cx);
+        self.restart(victim, cx);
+        let has_followed = |cx: &Context| count_events(victim, "instead", cx) > 0;
+        // The peer that returns may become the leader, and the others then report it.
+        self.await_that("no peer reports the restored voters", cx, |cx| {
+            let mut services = cx.nodes.iter().filter_map(|node| node.service.as_ref());
+            has_followed(cx) || services.any(|one| one.rolled_back_leader().is_some())
+        });
+        self.watch(REST_US, cx, |_, cx| {
+            has_followed(cx).then(|| format!("peer {victim} follows voters that were restored"))
+        });
+        cx.counts.add_fault("restored majority");
+    }
+
+    /// The operator recovers the cluster on one of two voters. The other, which may have run alone before,
+    /// then returns without contact, and has the operator's consent to continue.
+    fn try_given_up_voter(&mut self, cx: &mut Context) {
+        self.await_open_voters(cx);
+        if !cx.is_running() {
+            return;
+        }
+        let mut voters = cx.voters();
+        let victim = voters.swap_remove(cx.rng.below(voters.len() as u64) as usize);
+        let survivor = voters[0];
+        let service = cx.nodes[survivor].service.as_ref();
+        let base = service.and_then(|it| it.recovery_base()).expect("it has an open generation");
+        if cx.plan.sites.is_none() && cx.rng.percent(50) {
+            self.cluster.crash_peer(survivor, cx);
+            self.await_that("the survivor does not continue", cx, |cx| leads_alone(victim, cx));
+        }
+        self.leave_single_history(cx);
+        self.crash_all(cx);
+        let time_ms = cx.now_of(survivor).wall_ms;
+        let state = base.state.recover_from(id_of(survivor), Hex([98; 32]), time_ms);
+        cx.nodes[survivor].install_recovered_state(survivor, &state, base.term);
+        self.restart(survivor, cx);
+        self.await_that("the recovered peer does not lead", cx, |cx| leads_alone(survivor, cx));
+        self.pass(WATCH_US, cx);
+        self.cluster.crash_peer(survivor, cx);
+        self.restart_with_consent(victim, cx);
+        self.watch(WATCH_US, cx, |_, cx| {
+            leads_alone(victim, cx)
+                .then(|| format!("peer {victim} continues after it was given up"))
+        });
+        cx.counts.add_fault("given-up voter");
+    }
+
+    /// Stops the checkers that know only one history, and keeps all disks closed from their next start.
+    fn leave_single_history(&mut self, cx: &mut Context) {
+        self.cluster.is_split = true;
+        cx.disks.values_mut().for_each(|disk| disk.is_late = true);
+    }
+
+    /// Proposes events with this code until a leader has applied `count` of them.
+    fn commit_events(&mut self, code: &str, count: usize, cx: &mut Context) {
+        let deadline_us = cx.now_us + HEAL_US;
+        let applied = |cx: &Context| cx.leader().map_or(0, |peer| count_events(peer, code, cx));
+        while cx.is_running() && applied(cx) < count {
+            if cx.now_us > deadline_us {
+                return cx.fail(format!("the voters do not commit the events \"{code}\""));
+            }
+            let event = Command::RecordEvent {
+                severity: Severity::Info,
+                code: code.into(),
+                message: "a change".into(),
+                subject: "cluster".into(),
+            };
+            self.cluster.propose_at_leader(event, cx);
+            self.pass(EVENT_INTERVAL_US, cx);
+        }
+    }
+
     fn await_open_voters(&mut self, cx: &mut Context) {
         let is_open =
             |state: &ClusterState| state.tie_break().is_some_and(|it| it.generation.is_open);
@@ -222,6 +324,11 @@ fn is_replicated_across_peers(committed: &CommittedState, plan: &Plan) -> bool {
         peers.sort_unstable();
         peers.len() > 1 && peers.windows(2).all(|pair| pair[0] != pair[1])
     })
+}
+
+fn count_events(peer: u64, code: &str, cx: &Context) -> usize {
+    let count = |state: &ClusterState| state.events().iter().filter(|one| one.code == code).count();
+    cx.read(peer, count).unwrap_or(0)
 }
 
 /// Returns a random disk that holds an in-sync replica.

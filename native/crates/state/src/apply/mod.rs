@@ -42,11 +42,18 @@ impl ClusterState {
     pub fn apply(&mut self, index: u64, proposal: &Proposal) -> Outcome {
         let before = ChangeRecorder(self).before_entry();
         self.journal.begin_entry(index, proposal.time_ms, proposal.command.keeps_outline());
+        self.timeline.record(proposal);
         if let Some(outcome) = self.outcomes.get(proposal.id) {
             return outcome;
         }
+        let voters_down = self.maintenance.count_voters_down(&self.peers);
         let outcome = self.run(&proposal.command);
         self.finish_command(&proposal.command);
+        // A leader that is resumed with its memory keeps its term, but misses the voters that were not.
+        if self.maintenance.count_voters_down(&self.peers) != voters_down {
+            self.timeline.begin_span(index, self.journal.level());
+            self.timeline.record(proposal);
+        }
         if outcome.is_ok() {
             ChangeRecorder(self).record_entry();
             ChangeRecorder(self).keep_reply(&proposal.command, &before);
@@ -75,6 +82,7 @@ impl ClusterState {
     /// If `index` does not directly follow [`Self::index`].
     pub fn apply_empty(&mut self, index: u64) {
         self.journal.begin_entry(index, 0, false);
+        self.timeline.begin_span(index, self.journal.level());
     }
 
     /// Applies a Raft membership change. Returns `false` if the change is not allowed and was

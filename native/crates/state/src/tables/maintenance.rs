@@ -25,6 +25,10 @@ impl Maintenance {
         peers.get(&peer).is_some_and(|peer| !peer.client) && !self.never_vote.contains(&peer)
     }
 
+    pub(crate) fn count_voters_down(&self, peers: &Peers) -> usize {
+        peers.voters().voters.iter().filter(|voter| self.peers_down.contains_key(voter)).count()
+    }
+
     pub(crate) fn record_voter_change(
         &mut self,
         journal: &mut Journal,

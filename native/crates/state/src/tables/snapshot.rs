@@ -119,4 +119,5 @@ layout! {
     peers.tie_break, since 2;
     access.authority, since 2;
     recent, since 5;
+    timeline, since 5;
 }

@@ -84,7 +84,7 @@ impl LeaseClient {
     }
 
     /// Ends the lease and all renewals.
-    pub(super) fn release(&mut self) {
+    pub fn release(&mut self) {
         self.invalidate();
         self.is_released = true;
     }

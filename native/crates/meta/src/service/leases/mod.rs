@@ -235,6 +235,8 @@ impl<S: LogStore> MetaService<S> {
             self.clock.advance(leader.state, leader.now);
         }
         let time = self.time_report(self.cx.now()).unwrap_or_default();
+        // A peer that has applied less must fetch entries before it can use the grant.
+        let timeline = self.node().map(|node| node.timeline_from(applied)).unwrap_or_default();
         for (peer, sequence) in renewals {
             if !self.leadership.sessions.grant(peer, duration_ms, self.cx.now_ms()) {
                 continue;
@@ -244,9 +246,13 @@ impl<S: LogStore> MetaService<S> {
             } else {
                 let time = time.clone();
                 // A restricted client runs no head, so its lease need not wait for a view.
-                let applied = if self.cx.restricted(peer).is_some() { 0 } else { applied };
-                self.cx
-                    .send(peer, ServiceMessage::Granted { sequence, duration_ms, applied, time });
+                let (applied, timeline) = match self.cx.restricted(peer) {
+                    Some(_) => Default::default(),
+                    None => (applied, timeline.clone()),
+                };
+                let grant =
+                    ServiceMessage::Granted { sequence, duration_ms, applied, time, timeline };
+                self.cx.send(peer, grant);
             }
         }
     }

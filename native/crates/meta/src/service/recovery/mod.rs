@@ -13,7 +13,7 @@ use crate::raft::Fatal;
 use crate::service::context::{Context, Outbox};
 use crate::service::leases::LeaseClient;
 use crate::service::{MetaService, Now, Output, ServiceMessage};
-use shoal_state::{Branch, ClusterState};
+use shoal_state::{Branch, ClusterState, TimelineTail};
 
 /// A cluster recovery advances the log index by more than this.
 const RECOVERY_JUMP_MIN: u64 = 1 << 31;
@@ -42,7 +42,7 @@ impl Recovery {
     pub fn withdraw_from(&mut self, leader: PeerId, lease: &mut LeaseClient, outbox: &mut Outbox) {
         mutant!(RolledBackLeaderFollowed => return);
         self.rolled_back_leader = Some(leader);
-        lease.invalidate();
+        lease.release();
         outbox.push(Output::SteppedDown);
     }
 
@@ -77,6 +77,20 @@ impl Recovery {
     pub fn is_superseded<S: LogStore>(&self, cx: &Context<S>) -> bool {
         cx.state().is_some_and(|state| state.incarnation() < self.superseded_by)
     }
+}
+
+/// Returns whether the voter `from`, whose history ends with `theirs`, has committed other entries than
+/// this peer (rule 60).
+pub fn has_other_history<S: LogStore>(
+    cx: &Context<S>,
+    from: PeerId,
+    theirs: &TimelineTail,
+) -> bool {
+    mutant!(TimelinesNotCompared => return false);
+    let Some(state) = cx.state() else { return false };
+    // Such a voter steps down at this peer's poll, and the recovery that follows needs this peer.
+    let is_outrun = state.voters().is_only(from) && theirs.is_behind(state);
+    !is_outrun && theirs.contradicts(state)
 }
 
 /// A split brain that this peer has detected: another part of the cluster has continued

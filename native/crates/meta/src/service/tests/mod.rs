@@ -19,5 +19,6 @@ mod pair;
 mod reconnect;
 mod recovery;
 mod restricted;
+mod timelines;
 mod transitions;
 mod voters;

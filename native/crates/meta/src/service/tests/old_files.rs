@@ -157,7 +157,11 @@ fn a_new_peer_stops_if_its_first_state_is_too_old() {
     cluster.start(4);
     cluster.run_ms(200);
     let state = cluster.state(1).clone().at_level(TOO_OLD.level).encode().into();
-    let bytes = ServiceMessage::Followed { reply: FollowReply::Snapshot { state } }.encode();
+    let bytes = ServiceMessage::Followed {
+        reply: FollowReply::Snapshot { state },
+        timeline: Default::default(),
+    }
+    .encode();
     let now = cluster.now();
     // The peer accepts a reply only from the voter that it has asked.
     let service = cluster.services.get_mut(&4).unwrap();

@@ -89,7 +89,10 @@ fn every_message(state: &ClusterState) -> Vec<M> {
     all.extend([
         M::Survey { wants_state: true },
         M::Surveyed { index: u64::MAX, disks: BTreeSet::new(), state: forged.clone() },
-        M::Followed { reply: FollowReply::Snapshot { state: forged.clone() } },
+        M::Followed {
+            reply: FollowReply::Snapshot { state: forged.clone() },
+            timeline: Default::default(),
+        },
         M::View { state: forged, answer: None },
         M::Links { report },
         M::LinksWanted {},
@@ -138,7 +141,7 @@ fn a_repeated_poll_does_not_postpone_the_view() {
         heard.extend(send(&mut cluster, LEADER, &poll, false));
         heard.extend(listen(&mut cluster, 10));
     }
-    assert!(matches!(heard[..], [M::Followed { reply: FollowReply::Snapshot { .. } }, ..]));
+    assert!(matches!(heard[..], [M::Followed { reply: FollowReply::Snapshot { .. }, .. }, ..]));
 }
 
 #[test]
@@ -150,7 +153,10 @@ fn a_client_installs_a_view_that_it_no_longer_waits_for() {
     cluster.isolated.push(CLIENT);
     cluster.ok(LEADER, Command::DeleteVolume { volume: FOREIGN });
     let view = RestrictedClient::new(PeerId(CLIENT), cluster.state(LEADER)).unwrap().view();
-    let late = M::Followed { reply: FollowReply::Snapshot { state: view.encode().into() } };
+    let late = M::Followed {
+        reply: FollowReply::Snapshot { state: view.encode().into() },
+        timeline: Default::default(),
+    };
     let now = cluster.now();
     let client = cluster.services.get_mut(&CLIENT).unwrap();
     client.receive(PeerId(FOLLOWER), &late.encode(), now).unwrap();
@@ -180,12 +186,14 @@ fn no_message_of_a_hostile_client_changes_or_reveals_anything() {
     let mut views = 0;
     for message in heard {
         match message {
-            M::View { state, .. } | M::Followed { reply: FollowReply::Snapshot { state } } => {
+            M::View { state, .. } | M::Followed { reply: FollowReply::Snapshot { state }, .. } => {
                 let shown = ClusterState::decode(&state).unwrap();
                 assert!(fixture::content(shown) == fixture::content(view.clone()));
                 views += 1;
             }
-            M::Followed { reply } => assert!(reply.is_empty(), "it receives no entry of the log"),
+            M::Followed { reply, .. } => {
+                assert!(reply.is_empty(), "it receives no entry of the log")
+            }
             M::NotProposed { .. } | M::ReadAnswer { .. } | M::Granted { .. } => {}
             M::NotLeader { .. } | M::Superseded { .. } => {}
             other => panic!("the client receives {other:?}"),

@@ -335,7 +335,7 @@ fn send_message(peer: u64, to: PeerId, bytes: &[u8], cx: &mut Context) {
     cx.counts.service_messages += 1;
     let deliveries = 1 + u64::from(cx.rng.permille(cx.plan.duplicate_permille));
     for _ in 0..deliveries {
-        let delay = cx.delay() + cx.clog(peer, to) + cx.net.long_message_delay_us(to, bytes.len());
+        let delay = cx.delay() + cx.clog(peer, to) + cx.net.long_message_delay_us(to, bytes);
         let from = id_of(peer);
         let bytes = bytes.to_vec();
         cx.schedule_service_event(to, delay, ServiceEvent::Message { from, bytes });

@@ -27,6 +27,8 @@ pub struct TieBreakerStorage {
     answers: BTreeMap<(u64, u64), u64>,
     /// The newest generation that a voter has recorded as open (rule T11).
     opened: u64,
+    /// The newest incarnation that a voter has recorded (rule T12).
+    incarnation: u32,
     check_at_us: BTreeMap<u64, u64>,
     /// Until this time, no record can be created.
     pub full_until_us: u64,
@@ -43,7 +45,9 @@ impl TieBreakerStorage {
 
     /// Executes a claim, and sends the answer unless it has failed.
     pub fn claim(&mut self, peer: u64, generation: u64, cx: &mut Context) {
-        if let Some(winner) = self.confirm(peer, generation, cx) {
+        let is_given_up = cx.read(peer, |state| state.incarnation() < self.incarnation);
+        let successor = (is_given_up == Some(true)).then_some((peer + 1) % cx.plan.peers);
+        if let Some(winner) = successor.or_else(|| self.confirm(peer, generation, cx)) {
             let delay_us = cx.delay();
             let answer = ServiceEvent::Claimed { generation, winner };
             return cx.schedule_service_event(peer, delay_us, answer);
@@ -79,8 +83,11 @@ impl TieBreakerStorage {
         let state = cx.nodes[peer].state()?;
         let generation =
             state.tie_break().filter(|one| one.breaker == storage_record())?.generation;
-        if generation.is_open && cx.now_us >= self.hung_until_us.max(self.full_until_us) {
-            self.opened = self.opened.max(generation.number);
+        if cx.now_us >= self.hung_until_us.max(self.full_until_us) {
+            self.record_incarnation(state.incarnation());
+            if generation.is_open {
+                self.opened = self.opened.max(generation.number);
+            }
         }
         let due_us = self.check_at_us.entry(peer).or_default();
         if cx.now_us < self.hung_until_us.max(*due_us)
@@ -96,6 +103,11 @@ impl TieBreakerStorage {
         is_spent.then_some(Command::SetTieBreaker { breaker, expected })
     }
 
+    fn record_incarnation(&mut self, incarnation: u32) {
+        mutant!(RecoveryNotRecorded => return);
+        self.incarnation = self.incarnation.max(incarnation);
+    }
+
     /// Creates the records that `peer` has seen, if they are missing.
     fn repair(&mut self, peer: u64, cx: &Context) {
         mutant!(RecordNotRepaired => return);
@@ -108,6 +120,7 @@ impl TieBreakerStorage {
     pub fn restore(&mut self) {
         self.records.clear();
         self.opened = 0;
+        self.incarnation = 0;
     }
 
     /// Injects one fault. A restore spares the records that a voter may still claim without having seen

@@ -9,8 +9,7 @@ mod late_disks;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_meta::log_store::{DirLog, MemDir};
-use shoal_meta::raft::bootstrap_recovered;
+use shoal_meta::log_store::MemDir;
 use shoal_meta::service::{MetaService, RecoveryBase};
 use shoal_meta::state::ClusterState;
 use shoal_types::DiskId;
@@ -20,7 +19,7 @@ use super::commands::{eviction, key};
 use super::splits::fault_split;
 use crate::checks::{Checks, check_epochs_are_new};
 use crate::cluster::{BarrierPurpose, SimCluster};
-use crate::context::{CLUSTER, Context, Event, Handshake, id_of};
+use crate::context::{Context, Event, id_of};
 use crate::store::SavedCopy;
 use late_disks::treat_closed_disks;
 
@@ -334,13 +333,7 @@ impl Recovery {
         checks.guarantees.changes.check_ids_are_new(&state, cx);
         checks.guarantees.assess_recovery(&known, incarnation - 1, checks.histories.now(), cx);
         checks.snapshots.note_loss();
-        let mut log = DirLog::open(cx.nodes[peer].dir.clone(), CLUSTER, survivor.0);
-        if let Err(error) = bootstrap_recovered(&mut log, &state, term) {
-            return cx.fail(format!("failed to start the next incarnation: {error}"));
-        }
-        let node = &mut cx.nodes[peer];
-        node.config_incarnation = incarnation;
-        node.handshake = Handshake::from_config(incarnation);
+        cx.nodes[peer].install_recovered_state(peer, &state, term);
         cx.counts.add_fault("recovered cluster");
         checks.grants.on_recovery();
         self.lost.clear();

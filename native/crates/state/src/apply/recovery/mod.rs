@@ -49,6 +49,8 @@ impl ClusterState {
             self.access.revoke_join_tokens();
             Restrictions(&mut self).withdraw_all_grants();
         }
+        // Peers follow a recovery whatever they have applied, and rule 39 protects their disks.
+        self.timeline = Default::default();
         self.recovery_handler().begin_incarnation(survivor, time_ms);
         self
     }

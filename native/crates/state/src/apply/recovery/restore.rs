@@ -26,11 +26,12 @@ const INTEGRITY_RECORDS_KEPT: usize = 128;
 impl ClusterState {
     /// Encodes the reduced snapshot that each disk keeps. It has only the latest events. It has no
     /// history of requests and no incidents, which might not fit on a small disk, and no outcome
-    /// cache, because no proposer survives until the copy is needed.
+    /// cache, because no proposer survives until the copy is needed. A recovery begins a new timeline.
     pub fn encode_for_disk(&self) -> Vec<u8> {
         let mut kept = self.clone();
         kept.outcomes = Default::default();
         kept.requests.clear();
+        kept.timeline = Default::default();
         kept.journal.keep_latest_events(EVENTS_KEPT);
         kept.faults.forget_incidents();
         kept.integrity.trim_for_backup(INTEGRITY_RECORDS_KEPT);
