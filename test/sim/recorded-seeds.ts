@@ -39,7 +39,7 @@ export const recordedSeeds: Record<Mutant, Recorded> = {
   FormerNamesForgotten: row(3, 'backups,careless', 5, 'backup-unlocked'),
   ShortensAtOnce: row(34, 'backups', 4, 'retention'),
   StepIgnored: row(22, 'snapshots,faults,clocks,tenant', 14, 'snapshot-owed'),
-  RestoreKeepsOldData: row(38, 'backups', 4, 'restore-differs'),
+  RestoreKeepsOldData: row(67, 'backups', 4, 'restore-differs'),
   MirrorResumesLate: row(147, 'mirrors,faults', 3, 'copy-differs'),
   PointsExpireByAge: row(1, 'mirrors', 4, 'point-retention'),
   DivergedDataDeleted: row(4, 'mirrors', 3, 'diverged-lost'),

@@ -1,5 +1,8 @@
 // Checks that the outcome of each task of a backup or a restore is true, and that no task is left over.
+import { isRecycled } from '../../../src/data/state.ts'
+import { backupsOfTask } from '../../../src/state/backup-queue.ts'
 import { taskOutcomes, taskRecords } from '../../../src/state/documents/tasks.ts'
+import { volumeById } from '../../../src/state/sites.ts'
 import { type Cluster, type Commit, completedRestores } from '../world/cluster.ts'
 import type { Referee } from '../world/world.ts'
 
@@ -29,9 +32,13 @@ export function whyUnrestored({ state }: Cluster, started: { volume: string; tas
   return JSON.stringify(job?.status ?? outcome ?? 'its task has disappeared')
 }
 
-/** Checks a cluster that has settled without a finding. */
+/** Checks a cluster that has settled without a finding. A backup waits while its volume is in the bin. */
 export function checkNoTaskLeft(referee: Referee, { state }: Cluster): void {
   const isBusy = state.sites.restores.length > 0 || state.sites.backups.some(one => one.current)
-  for (const id of isBusy ? [] : taskRecords.all(state).keys())
-    referee.fail('task-left', `${id} does not end`)
+  for (const { id, kind } of isBusy ? [] : taskRecords.all(state).values()) {
+    const backups = kind === 'backup' ? backupsOfTask(state, id) : []
+    const volumes = backups.map(one => volumeById(state, one.member.volume))
+    if (volumes.length === 0 || !volumes.every(isRecycled))
+      referee.fail('task-left', `${id} does not end`)
+  }
 }

@@ -98,6 +98,22 @@ test('a scheduled backup is a task too, which leaves no outcome and no label of 
     assert.equal(Object.keys(snapshots.at(-1)!.labels), [scheduleLabel])
   }))
 
+test('a backup waits while its volume is in the recycle bin, and ends with a purge', () =>
+  simulate(async site => {
+    const { stage, cluster, world, bucket } = site
+    await site.setUp(null)
+    bucket.fault = 'down'
+    const { task } = await stage.require(cluster, 'backup.create', { body: job })
+    const stateAfter = async (operation: 'volume.delete' | 'volume.purge') => {
+      await world.pass(minuteMs)
+      await stage.require(cluster, operation, { params: { name: 'db' } })
+      await world.pass(minuteMs)
+      return (await stage.require(cluster, 'task.show', { params: { id: task } })).state
+    }
+    assert.is(await stateAfter('volume.delete'), 'blocked')
+    assert.is(await stateAfter('volume.purge'), 'cancelled')
+  }))
+
 test('a backup shows its size before its first part has arrived', () =>
   simulate(async site => {
     const { stage, cluster, bucket } = site

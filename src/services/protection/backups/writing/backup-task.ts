@@ -3,7 +3,7 @@
 
 import type { ClusterPort } from '../../../../data/cluster-port.ts'
 import type { BackupStep, Command } from '../../../../data/command.ts'
-import type { BackupJobRecord, ClusterState } from '../../../../data/state.ts'
+import { type BackupJobRecord, type ClusterState, isActive } from '../../../../data/state.ts'
 import type { Write } from '../../../../data/transaction.ts'
 import {
   type BackupMember,
@@ -13,7 +13,8 @@ import {
   type QueuedBackup,
 } from '../../../../state/backup-queue.ts'
 import { endTask, taskRecords } from '../../../../state/documents/tasks.ts'
-import { CancelledElsewhere, type TaskKind } from '../../../tasks/task-kind.ts'
+import { volumeById } from '../../../../state/sites.ts'
+import { CancelledElsewhere, type TaskKind, type Wait } from '../../../tasks/task-kind.ts'
 import { jobsWait } from '../../jobs/job-wait.ts'
 import { noteLeftovers } from './leftovers.ts'
 
@@ -25,11 +26,7 @@ export function backupTask({ cluster }: { cluster: ClusterPort }): TaskKind<Back
     steps: [
       {
         title: 'uploading',
-        waitsFor: (state, _, id) =>
-          jobsWait(
-            'uploading',
-            backupsOfTask(state, id).map(one => jobOf(state, one)),
-          ),
+        waitsFor,
         // The members that are left have lost their snapshots or their volumes.
         run: () => Promise.reject(new CancelledElsewhere()),
         undo: ({ id, complete }) =>
@@ -45,6 +42,13 @@ export function backupTask({ cluster }: { cluster: ClusterPort }): TaskKind<Back
     ],
     cancellation: () => 'the earlier backups stay',
   }
+}
+
+function waitsFor(state: ClusterState, _: BackupTaskData, id: string): Wait | undefined {
+  const jobs = backupsOfTask(state, id).map(one => jobOf(state, one))
+  const volumes = jobs.map(job => volumeById(state, job.volume))
+  if (jobs.length === 0 || volumes.some(isActive)) return jobsWait('uploading', jobs)
+  return { state: 'blocked', message: 'waiting while its volume is in the recycle bin' }
 }
 
 /** Returns the command that applies a step to the record that holds the snapshots of a job. */
