@@ -488,9 +488,16 @@ test('after a correction of the time, the last backup is the newest and the sche
 })
 
 test('a rescue does not call the volume of an unfinished restore complete', async () => {
-  const { snapshot } = (await list('db'))[1]!
+  const { chain, sequence, snapshot, size } = (await list('db'))[1]!
   await flipBit('db', snapshot)
-  await startRestore('db', snapshot, 'half')
+  // With a task, the restore of a damaged backup would be undone at once.
+  const { policy } = (await clusterState()).volumes.find(one => one.name === 'db')!
+  const command = {
+    type: 'start_restore',
+    volume: { name: 'half', size_bytes: size, block_size: 512, policy },
+    source: { target: 'nas', volume: 'db', chain, sequence, snapshot, skips_damage: false },
+  }
+  assert.is(await propose(site.peer('p1').dir, command), 'applied')
   await until('the failure', async () => (await restoreOf('half'))?.state === 'failed')
   await waitForStateBackups(site)
   await site.killAtOnce('p1')
