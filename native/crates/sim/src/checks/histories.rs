@@ -56,6 +56,9 @@ pub struct PendingOp {
     /// The first sector; `count` is in sectors too.
     pub from: u64,
     pub count: u64,
+    /// The request was beyond the size that the head knew when it arrived. A lane's refusal may reach
+    /// the client only after the head has learned of a resize.
+    pub is_beyond_known_size: bool,
     /// The client has stopped waiting for the reply.
     pub abandoned: bool,
 }

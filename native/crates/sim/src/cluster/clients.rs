@@ -214,6 +214,7 @@ impl Clients {
             kind,
             from,
             count,
+            is_beyond_known_size: is_beyond_known_size(head, from + count, cx),
             abandoned: false,
         };
         cx.note(|| format!("op {op_id}: {pending:?}"));
@@ -456,7 +457,7 @@ fn has_cause(pending: &PendingOp, error: ClientError, checks: &Checks, cx: &Cont
         ClientError::NoSpace => {
             is_write && cx.last_full_us.is_some_and(|at| at + FULL_GRACE_US >= pending.start_us)
         }
-        ClientError::OutOfRange => is_beyond_known_size(pending.head, pending, cx),
+        ClientError::OutOfRange => pending.is_beyond_known_size,
         // The ledger checks the errors of an endpoint.
         ClientError::Fenced | ClientError::Closed => {
             cx.heads.get(&pending.head).is_none_or(|head| {
@@ -504,10 +505,10 @@ fn is_fenced(pending: &PendingOp, checks: &Checks, cx: &Context) -> bool {
         && !(pending.from..pending.from + pending.count).any(has_diverged)
 }
 
-/// Returns whether the request is beyond the volume size that the head knows.
-fn is_beyond_known_size(head: u64, pending: &PendingOp, cx: &Context) -> bool {
+/// Returns whether the sector `end` is beyond the volume size that the head knows.
+fn is_beyond_known_size(head: u64, end: u64, cx: &Context) -> bool {
     let used = cx.describe_target(head).map_or(0, |(_, used)| used);
-    pending.from + pending.count > cx.plan.blocks_spanned(used) * SECTORS
+    end > cx.plan.blocks_spanned(used) * SECTORS
 }
 
 /// Records a failed write. It may take effect at any later time, unless it went to a fenced
