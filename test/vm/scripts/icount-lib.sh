@@ -1,5 +1,7 @@
 # Functions for the guest scripts that count the instructions of requests through ublk. They run with
 # --icount, which makes one guest nanosecond equal to one instruction.
+# The functions of shoal-lib.sh and the scripts that source them share their variables.
+# shellcheck shell=sh disable=SC2034
 . "$SHOAL_ROOT/test/vm/scripts/shoal-lib.sh"
 
 start_data_process() {

@@ -1,5 +1,6 @@
 # Tests a ublk device whose volume is divided into lanes and joined three times a second. The lanes copy
 # its data on their own threads, under a verifying load, through snapshots, kills and a takeover.
+# shellcheck shell=sh
 export SHOAL_FORCE_LANES=changing
 . "$SHOAL_ROOT/test/vm/scripts/shoal-lib.sh"
 io_threads=3 lanes=4
@@ -16,8 +17,9 @@ take_snapshot() {
   id=$(printf %032x "$1")
   command="\"type\":\"begin_snapshots\",\"snapshots\":[{\"volume\":1,\"name\":\"s$1\",\"identity\":\"$id\"}]"
   command="{$command,\"keep_ms\":null,\"lock_ms\":null,\"schedule_ms\":null}"
-  call p1 propose "{\"command\":$command,\"proposal_id\":\"f${id#0}\"}" >/run/proposed &&
-    until_true $hang_guard sealed "$1" || die "snapshot $1: $(cat /run/proposed)"
+  call p1 propose "{\"command\":$command,\"proposal_id\":\"f${id#0}\"}" >/run/proposed ||
+    die "snapshot $1: $(cat /run/proposed)"
+  until_true $hang_guard sealed "$1" || die "snapshot $1: $(cat /run/proposed)"
 }
 
 step "a device with two queues"

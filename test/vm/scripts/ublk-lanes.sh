@@ -1,12 +1,13 @@
 # Counts the instructions per 4 KiB request through ublk of the data process $1, with one replica on tmpfs:
 # at depth 1 before and after a burst, together with fio and the kernel, and then for each I/O thread of a
 # divided volume. test/bench/against/ublk-lanes.ts runs it. Prints lines of the form: figure NAME VALUE.
+# shellcheck shell=sh
 . "$SHOAL_ROOT/test/vm/scripts/icount-lib.sh"
 io_threads=8 lanes=7
 
 # Prints the ID of each I/O thread, and the instructions that it has executed.
 read_threads() {
-  for name in $(grep -l '^io-[0-9]' "/proc/$server/task/"*/comm); do
+  grep -l '^io-[0-9]' "/proc/$server/task/"*/comm | while read -r name; do
     read -r used _ <"${name%/*}/schedstat"
     echo "$name $used"
   done
