@@ -181,8 +181,14 @@ test('a volume is exported over iSCSI to a new host', async () => {
   await near.api.call('portal.remove', { params: { name: 'p2' } })
   await tab.go('Exports')
   await act('Set portal for iSCSI', { Peer: 'p2', Address: address })
-  for (const name of ['esx1', 'esx2'])
-    await act('Add host for iSCSI', { Name: name, Initiators: `iqn.1998-01.com.vmware:${name}` })
+  for (const name of ['esx1', 'esx2']) {
+    await tab.button('Add host for iSCSI').click()
+    await tab.fill({ Name: name, Initiators: `iqn.1998-01.com.vmware:${name}` })
+    commands.push(await textOf(tab.dialog.locator('.command code')))
+    await tab.dialog.locator('button[type=submit]').click()
+    assert.match(await textOf(tab.dialog.locator('.secret')), /^\S{12,}$/)
+    await tab.button('Done').click()
+  }
   await openVolume('vm0')
   await act('Export over iSCSI vm0', { Hosts: 'esx1' })
   await tab.region('iSCSI').getByText('optimized').waitFor()
