@@ -117,7 +117,11 @@ test('an open dialog spares the volume or snapshot that has taken the name', asy
     await tab.dialog.locator('[type=submit]:enabled').waitFor()
     await purge()
     await create()
-    assert.match(String(await tab.submit().catch(String)), 'is not the one that you were shown', button)
+    assert.match(
+      String(await tab.submit().catch(String)),
+      'is not the one that you were shown',
+      button,
+    )
     await tab.button('Cancel').click()
     const { size, snapshots } = await volume('reused')
     assert.equal([size, snapshots.length], [2 ** 20, 1], button)

@@ -163,7 +163,8 @@ export class UpgradeSteps {
     for (const { volume, target, snapshot } of this.#queued) {
       const all = await demo.api.call('backup.list', { params: { name: target } })
       const found = all.find(one => one.volume === volume && one.snapshot === snapshot)
-      assert.ok(found && found.sequence > 0, `${volume}@${snapshot} is no incremental backup`)
+      const listed = all.map(one => `${one.volume}@${one.snapshot} ${one.sequence}`).join(', ')
+      assert.ok(found?.sequence, `${volume}@${snapshot} is no incremental backup: ${listed}`)
     }
   }
 
@@ -309,6 +310,8 @@ export class UpgradeSteps {
     writeFileSync(join(demo.dir, 'key'), goldenKey)
     writeFileSync(join(demo.dir, 'account'), s3AccountFile)
     await demo.run(this.#addBucket('bucket'))
+    // A chain ends when its increments have twice the size of its full backup.
+    await demo.put('secret', 40, noise(40, 16 * blockBytes))
     await demo.backUp('secret', 'bucket')
     await demo.create('pair1', 4, '--policy coded')
     await demo.create('pair2', 4, '--policy three --encrypt')
