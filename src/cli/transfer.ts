@@ -269,7 +269,7 @@ export async function withProgress<T>(
   if (label === null) return work
   const progress = new Progress(label, 'bytes')
   const ended = work.then(() => true)
-  for (let isDone = false; !isDone; ) {
+  for (let isDone = false; !isDone;) {
     const timer = new AbortController()
     const redraw = sleep(redrawMs, timer.signal).then(() => false)
     isDone = await Promise.race([ended, redraw]).finally(() => timer.abort())

@@ -79,7 +79,7 @@ async function withProgress<T>(work: Promise<T>, volume: string, seconds: number
   const progress = new Progress(`bench of ${volume}`, 'items')
   const startedMs = systemClock.monotonicMs()
   const ended = work.then(() => true)
-  for (let isDone = false; !isDone; ) {
+  for (let isDone = false; !isDone;) {
     isDone = await Promise.race([ended, sleep(redrawMs).then(() => false)])
     const elapsed = Math.floor((systemClock.monotonicMs() - startedMs) / 1000)
     if (!isDone && !process.stderr.isTTY && elapsed < progressDelaySeconds) continue

@@ -88,7 +88,7 @@ export class DataClient implements DataPort {
   private constructor(init: DataClientInit, socket: Socket) {
     this.#init = init
     this.#socket = socket
-    socket.on('data', chunk => this.#receive(chunk))
+    socket.on('data', (chunk: Buffer) => this.#receive(chunk))
     socket.on('error', error => this.#end(connectionError(error.message)))
     socket.on('close', () => this.#end(connectionError('the connection was closed')))
   }

@@ -116,7 +116,7 @@ const headerBytes = 4
 /** Formats one frame per line: the four header bytes in hexadecimal, then the JSON. */
 function formatFrames(bytes: Buffer): string {
   let lines = ''
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const end = at + headerBytes + bytes.readUInt32LE(at)
     const body = bytes.subarray(at + headerBytes, end)
     lines += `${bytes.toString('hex', at, at + headerBytes)} ${body.toString('utf8')}\n`
@@ -146,7 +146,7 @@ async function listen(path: string): Promise<{ received: Buffer[]; close: () => 
   const server = createServer(socket => {
     const decoder = new FrameDecoder()
     let count = 0
-    socket.on('data', chunk => {
+    socket.on('data', (chunk: Buffer) => {
       received.push(chunk)
       for (const { method } of decoder.push(chunk)) {
         if (method === 'hello') socket.write(hello!)

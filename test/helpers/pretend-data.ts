@@ -124,7 +124,7 @@ export class PretendData {
     socket.on('close', () => this.#sockets.delete(socket))
     socket.on('error', () => undefined)
     const decoder = new FrameDecoder()
-    socket.on('data', chunk => {
+    socket.on('data', (chunk: Buffer) => {
       for (const message of decoder.push(chunk)) {
         const { id, method, params } = message as { id: number; method: string; params: Params }
         const reply = this.#reply(method, params)

@@ -12,7 +12,7 @@ runs:
   steps:
     - uses: actions/setup-node@v5
       with:
-        node-version: 24
+        node-version: 26
         package-manager-cache: false
     - if: inputs.micromamba == 'true'
       uses: mamba-org/setup-micromamba@v2

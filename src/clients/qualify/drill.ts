@@ -200,7 +200,7 @@ export class DrillRun {
 
   async #record(peer: Peer): Promise<void> {
     const api = this.#request.quick.onPeer(peer.name)
-    for (let isLast = false; !isLast; ) {
+    for (let isLast = false; !isLast;) {
       isLast = this.#ended.signal.aborted
       const askedMs = systemClock.monotonicMs()
       // A peer that does not answer is the purpose of the drill.

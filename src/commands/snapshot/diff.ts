@@ -57,7 +57,7 @@ export default class SnapshotDiff extends ShoalCommand {
     const to = parseBase(volume, args.to)
     const api = this.client(flags)
     const result = { volume, from, to, data_bytes: 0, zero_bytes: 0, ranges: [] as Range[] }
-    for (let offset: number | null = 0; offset !== null; ) {
+    for (let offset: number | null = 0; offset !== null;) {
       const input = { params: { name: volume }, query: { from, to, offset } }
       const page: Reply<'snapshot.diff'> = await api.call('snapshot.diff', input)
       for (const { zero, length } of page.ranges)

@@ -1923,14 +1923,7 @@ export type StoreStats = {
 
 /** The state of a store. Only an `open` store is fully in service. */
 export type StoreStatus =
-  | 'opening'
-  | 'open'
-  | 'unfit'
-  | 'failed'
-  | 'stalled'
-  | 'slow'
-  | 'no_space'
-  | 'fenced'
+  'opening' | 'open' | 'unfit' | 'failed' | 'stalled' | 'slow' | 'no_space' | 'fenced'
 
 /** The space that one store uses for the layers of a volume, and the size of its root. */
 export type StoreUsage = {

@@ -67,7 +67,7 @@ export class DiskSampler {
   #scanUnits(pg: number, leaving: number, end: number, before: number): number {
     const { deficits, tree, unit } = this.#table
     const all = deficits.before(end)
-    for (let rank = before; rank < all; ) {
+    for (let rank = before; rank < all;) {
       const disk = deficits.find(rank)
       const unitEnd = Math.min(tree.diskEnd[unit[disk]], end)
       const passed = deficits.before(unitEnd)

@@ -84,7 +84,7 @@ export class SurplusTransfer {
 
   #applyPath(start: number, last: Step): boolean {
     const steps = [last]
-    for (let disk = this.#table.slots[last.at]; disk !== start; ) {
+    for (let disk = this.#table.slots[last.at]; disk !== start;) {
       const step = this.#stepTo[disk]
       steps.push(step)
       disk = this.#table.slots[step.at]

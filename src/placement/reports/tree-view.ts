@@ -54,7 +54,7 @@ function nodesOf(
 ): TreeNode[] {
   const level = LEVELS[depth]
   const nodes: TreeNode[] = []
-  for (let from = first; from < end; ) {
+  for (let from = first; from < end;) {
     const name = nameAt(disks[from], level)
     let to = from + 1
     while (to < end && nameAt(disks[to], level) === name) to++

@@ -85,7 +85,7 @@ async function waitForCluster(
   peer: string,
   isTrue: (cluster: Cluster) => boolean,
 ): Promise<Cluster> {
-  for (const end = Date.now() + hangGuardMs; Date.now() < end; ) {
+  for (const end = Date.now() + hangGuardMs; Date.now() < end;) {
     const cluster = await demo.json<Cluster>(peer, 'cluster', 'show')
     if (isTrue(cluster)) return cluster
     await sleep(200)

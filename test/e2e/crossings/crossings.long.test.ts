@@ -89,7 +89,7 @@ test(`seed ${seed} keeps every peer alive, and every byte`, async () => {
   const endMs = performance.now() + durationMs
   let decks = 0
   try {
-    for (let isComplete = true; isComplete; ) {
+    for (let isComplete = true; isComplete;) {
       isComplete = await runDeck(endMs)
       if (isComplete) decks++
       world.log.push('audit')

@@ -115,7 +115,7 @@ async function qemuIo(uri: string, commands: string[]): Promise<string> {
 
 /** Retries a write until it succeeds, since space is reclaimed in the background. */
 async function writeUntilAccepted(uri: string, command: string): Promise<void> {
-  for (const end = Date.now() + hangGuardMs; ; ) {
+  for (const end = Date.now() + hangGuardMs; ;) {
     try {
       await tool('qemu-io', '-f', 'raw', '-c', command, uri)
       return

@@ -163,7 +163,7 @@ function restoreImage(): void {
 
 async function untilReason(wanted: RegExp): Promise<void> {
   const end = Date.now() + limitMs
-  for (let message = ''; !wanted.test(message); ) {
+  for (let message = ''; !wanted.test(message);) {
     if (Date.now() > end) throw new Error(`unexpected reason for disk ${disk.id}: ${message}`)
     await sleep(500)
     const result = await demo.shoal('p3', 'disk', 'show', String(disk.id), '--json')

@@ -11,7 +11,7 @@ export async function fillHistory(run: Run, { api, name: peer }: NetPeer, name: 
   const body = { name, size, policy, block_size: 4096, if_absent: true } as const
   const request = () => run.until('a request', () => api.call('volume.create', { body }))
   const early = async () => (await api.call('history.list', { query: { before: 10 } })).length
-  for (const count = await early(); (await early()) === count; ) {
+  for (const count = await early(); (await early()) === count;) {
     await Promise.all(Array.from({ length: concurrency }, request))
     run.count(`requests that filled the history on ${peer}`, concurrency)
   }

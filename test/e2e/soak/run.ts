@@ -74,7 +74,7 @@ export class Run {
    */
   async until<T>(what: string, attempt: () => Promise<T> | T): Promise<NonNullable<T>> {
     let last = ''
-    for (const endMs = performance.now() + limitMs; performance.now() < endMs; ) {
+    for (const endMs = performance.now() + limitMs; performance.now() < endMs;) {
       this.throwIfFailed()
       try {
         const result = await within(limitMs, Promise.resolve(attempt()))

@@ -113,7 +113,7 @@ step('every read is correct, and every client continues after each fault', async
     return sleep(sampleMs)
   })
   try {
-    for (const endMs = performance.now() + durationMs; performance.now() < endMs; ) {
+    for (const endMs = performance.now() + durationMs; performance.now() < endMs;) {
       await faults.inject()
       await waitForEveryClient()
       await sleep(calm.below(calmMsMax))

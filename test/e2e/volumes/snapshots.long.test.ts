@@ -134,7 +134,7 @@ test('a group across two peers holds a prefix of the writes', async () => {
   ]
   let [counter, isRunning] = [0, true]
   const writer = (async () => {
-    for (const block = Buffer.alloc(4096); isRunning; ) {
+    for (const block = Buffer.alloc(4096); isRunning;) {
       block.writeUInt32LE(++counter)
       for (const socket of sockets)
         assert.is(((await socket.write(0, block)) as { errno: 0 }).errno, 0)

@@ -121,7 +121,7 @@ test('one request moves all exports of a peer, and a running peer loses them onl
 
 /** Exports a volume at `peer`, retrying while the holder's lease is valid. */
 async function createAt(peer: string, volume: string, ...more: string[]): Promise<{ uri: string }> {
-  for (const end = Date.now() + hangGuardMs; Date.now() < end; ) {
+  for (const end = Date.now() + hangGuardMs; Date.now() < end;) {
     const result = await demo.shoal(peer, 'export', 'create', volume, '--nbd', '--json', ...more)
     if (result.code === 0) return JSON.parse(result.stdout)
     // Code 5 means that another peer holds the volume, and 7 that an election is in progress.

@@ -44,7 +44,7 @@ export class NbdSocket {
 
   private constructor(socket: Socket) {
     this.#socket = socket
-    socket.on('data', chunk => {
+    socket.on('data', (chunk: Buffer) => {
       this.#received.push(chunk)
       this.#size += chunk.length
       this.#feed()

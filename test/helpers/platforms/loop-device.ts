@@ -131,7 +131,7 @@ export class LoopDevice {
 /** Reads exactly `count` bytes. Throws if the connection ends before. */
 async function take(socket: Socket, count: number): Promise<Buffer> {
   const parts: Buffer[] = []
-  for (let left = count; left > 0; ) {
+  for (let left = count; left > 0;) {
     // Bytes that stay in the buffer would make each wait end at once, and starve the event loop.
     const bytes: Buffer | null = socket.read(Math.min(left, socket.readableLength || left))
     if (bytes) {

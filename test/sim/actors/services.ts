@@ -176,7 +176,7 @@ export class Services implements Workload {
 
   async #wait(isDone: () => boolean): Promise<void> {
     const { world } = this.#stage
-    for (const endMs = world.nowMs + recoveryMs; !isDone() && world.nowMs < endMs; )
+    for (const endMs = world.nowMs + recoveryMs; !isDone() && world.nowMs < endMs;)
       await world.outside.sleep(500)
   }
 

@@ -19,8 +19,7 @@ const silent = pino({ level: 'silent' })
 
 /** What a machine does for a share. The checker is notified before it happens. */
 export type ShareEvent =
-  | { kind: 'exposes'; volume: number; untilMs: number }
-  | { kind: 'detaches'; volume: number }
+  { kind: 'exposes'; volume: number; untilMs: number } | { kind: 'detaches'; volume: number }
 
 /** Owns the services and the addresses of one machine. Services are named by the IDs of their volumes. */
 export class ShareHost {

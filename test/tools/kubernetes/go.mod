@@ -1,6 +1,6 @@
 module shoal/kubernetes-tools
 
-go 1.26.8
+go 1.27.0
 
 replace k8s.io/cli-runtime => k8s.io/cli-runtime v0.36.1
 

@@ -86,7 +86,7 @@ test('every list of objects can be read in pages, and by ID', async () => {
     const path = route.endpoint.slice(4)
     const keys: (string | number)[] = (await get(path)).map((one: never) => one[key])
     const paged: typeof keys = []
-    for (let after = typeof keys[0] === 'string' ? '' : 0; paged.length <= keys.length; ) {
+    for (let after = typeof keys[0] === 'string' ? '' : 0; paged.length <= keys.length;) {
       const page = await get(`${path}?limit=1&after=${encodeURIComponent(after)}`)
       if (page.length === 0) break
       assert.is(new Set(page.map((one: never) => one[key])).size, 1, name)

@@ -31,7 +31,7 @@ async function startShare(peers: number[]) {
   })
   const service = async () => sharesOf(await cluster.state())[0]!
   const report = async (peer: number, phase: ServicePhase, error: string | null = null) => {
-    for (let isDone = false; !isDone; ) {
+    for (let isDone = false; !isDone;) {
       const state = await cluster.state()
       const share = sharesOf(state)[0]!
       const { epoch, revision } = share

@@ -20,11 +20,6 @@ const BUFFER_ALIGN: usize = 4096;
 /// Allocations up to this size come from mimalloc, which needs no lock.
 const SMALL_BYTES_MAX: usize = 32 << 10;
 
-unsafe extern "C" {
-    /// Frees mimalloc's unused pages. With `force`, it returns them to the kernel without the usual delay.
-    safe fn mi_collect(force: bool);
-}
-
 /// The global allocator.
 pub struct Allocator {
     buffers: OnceLock<Arena>,
@@ -60,7 +55,7 @@ impl Allocator {
 
     /// Returns free memory to the kernel. Other threads keep what they have cached.
     pub fn release(&self) {
-        mi_collect(true);
+        mimalloc::collect(true);
         for arena in [&self.buffers, &self.objects].into_iter().filter_map(OnceLock::get) {
             arena.trim();
         }

@@ -180,7 +180,8 @@ impl Client {
         assert!(self.pending.is_empty(), "a request is in flight");
         self.start(cmd::BLOCK_STATUS, offset, length)?;
         let reply = self.complete()?.expect("started above");
-        let extent = |mut fields: &[u8]| {
+        let extent = |fields: &[u8; 8]| {
+            let mut fields = fields.as_slice();
             let length = u64::from(fields.get_u32());
             let state = fields.get_u32();
             let is_zero = state & STATE_ZERO != 0;
@@ -193,7 +194,7 @@ impl Client {
                 (length, Difference::Data)
             }
         };
-        let extents: Vec<_> = reply.data.chunks_exact(8).map(extent).collect();
+        let extents: Vec<_> = reply.data.as_chunks::<8>().0.iter().map(extent).collect();
         let covered: u64 = extents.iter().map(|(length, _)| length).sum();
         require((1..=u64::from(length)).contains(&covered))?;
         Ok(extents)

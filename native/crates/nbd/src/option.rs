@@ -72,7 +72,7 @@ impl<'a> InfoRequest<'a> {
     }
 
     pub fn wants(&self, info: u16) -> bool {
-        self.wanted.chunks_exact(2).any(|raw| raw == info.to_be_bytes())
+        self.wanted.as_chunks::<2>().0.contains(&info.to_be_bytes())
     }
 }
 

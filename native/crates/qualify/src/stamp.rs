@@ -26,10 +26,10 @@ impl Stamper {
 
     /// Fills `bytes`, which are whole blocks, as the write `sequence` to the byte `offset`.
     pub fn fill(&self, bytes: &mut [u8], offset: u64, sequence: u64) {
-        for block in bytes.chunks_exact_mut(BLOCK_BYTES) {
+        for block in bytes.as_chunks_mut::<BLOCK_BYTES>().0 {
             block.copy_from_slice(&self.filler);
         }
-        for (index, sector) in bytes.chunks_exact_mut(SECTOR_BYTES).enumerate() {
+        for (index, sector) in bytes.as_chunks_mut::<SECTOR_BYTES>().0.iter_mut().enumerate() {
             sector[..8].copy_from_slice(&self.tag.to_le_bytes());
             sector[8..16].copy_from_slice(&(offset + (index * SECTOR_BYTES) as u64).to_le_bytes());
             sector[16..HEADER_BYTES].copy_from_slice(&sequence.to_le_bytes());

@@ -48,7 +48,8 @@ impl DiskCipher {
     ) -> impl Iterator<Item = (u64, &'a mut [u8])> {
         let is_whole = |bytes: u64| bytes.is_multiple_of(CELL_BYTES);
         assert!(is_whole(offset) && is_whole(cells.len() as u64), "a store transfers whole cells");
-        (offset / CELL_BYTES..).zip(cells.chunks_exact_mut(CELL_BYTES as usize)).filter(
+        let (cells, _) = cells.as_chunks_mut::<{ CELL_BYTES as usize }>();
+        (offset / CELL_BYTES..).zip(cells.iter_mut().map(|cell| cell.as_mut_slice())).filter(
             |(number, cell)| {
                 let is_first = Device::locate(number * CELL_BYTES).1 == 0;
                 let is_signature = is_first || Superblock::identifies(cell, &self.store_uuid);

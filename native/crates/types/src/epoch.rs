@@ -37,21 +37,29 @@ macro_rules! counter {
 
 counter!(
     /// Epoch of the topology map.
-    MapEpoch, u64, "me"
+    MapEpoch,
+    u64,
+    "me"
 );
 counter!(
     /// Epoch of a volume's head (`he`). It increases at every takeover, even by the same process
     /// (docs/internals/protocol.md, rule 11).
-    HeadEpoch, u32, "he"
+    HeadEpoch,
+    u32,
+    "he"
 );
 counter!(
     /// Epoch of a volume's layers (`ce`). It increases whenever a snapshot is removed or a layer is
     /// dropped (docs/internals/snapshots.md, rule S8).
-    ChainEpoch, u32, "ce"
+    ChainEpoch,
+    u32,
+    "ce"
 );
 counter!(
     /// Sequence number of a write within one head epoch, counted across all PGs of the volume.
-    Seq, u64, "s"
+    Seq,
+    u64,
+    "s"
 );
 
 /// Epoch of a PG (`pe`). It increases whenever the in-sync set or the joiner changes

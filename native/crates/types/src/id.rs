@@ -28,33 +28,47 @@ macro_rules! id {
 
 id!(
     /// Identifies a peer: one running daemon.
-    PeerId, u64, "p"
+    PeerId,
+    u64,
+    "p"
 );
 id!(
     /// Identifies a disk and the store on it. The members of a PG are disks.
-    DiskId, u64, "d"
+    DiskId,
+    u64,
+    "d"
 );
 id!(
     /// Identifies a volume.
-    VolumeId, u64, "v"
+    VolumeId,
+    u64,
+    "v"
 );
 id!(
     /// Identifies a lineage: the layers of one volume. Placement hashes this ID, so a clone, which
     /// starts a new lineage, is placed independently of its parent.
-    LineageId, u64, "n"
+    LineageId,
+    u64,
+    "n"
 );
 id!(
     /// Identifies a layer: the blocks written between two snapshots. The index, block checksums and
     /// the wire protocol address blocks by layer rather than by volume.
-    LayerId, u64, "l"
+    LayerId,
+    u64,
+    "l"
 );
 id!(
     /// Identifies a snapshot.
-    SnapshotId, u64, "t"
+    SnapshotId,
+    u64,
+    "t"
 );
 id!(
     /// Identifies a policy, which defines the redundancy and placement of volumes.
-    PolicyId, u32, "y"
+    PolicyId,
+    u32,
+    "y"
 );
 
 /// Identifies a placement group (PG): the extents of one policy that share an ordered member list.

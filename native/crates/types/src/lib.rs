@@ -7,6 +7,9 @@
 
 #[cfg(not(feature = "typescript"))]
 extern crate shoal_no_typescript as ts_rs;
+// Cargo would otherwise report an unused dependency.
+#[cfg(feature = "typescript")]
+use shoal_no_typescript as _;
 
 pub mod backoff;
 pub mod buffer;

@@ -42,7 +42,7 @@ export async function deleteProjectBackups(
     const own = [...all.values()]
       .filter(members => members.some(isOwn))
       .sort(([one], [other]) => other!.chain.localeCompare(one!.chain))
-    for (let left = own; left.length > 0; ) {
+    for (let left = own; left.length > 0;) {
       const refused: Entry[][] = []
       for (const members of left) {
         signal.throwIfAborted()

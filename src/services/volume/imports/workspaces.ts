@@ -157,7 +157,7 @@ export async function storeUpload(
 }
 
 async function writeAt(file: fs.FileHandle, bytes: Buffer, position: number): Promise<void> {
-  for (let done = 0; done < bytes.length; )
+  for (let done = 0; done < bytes.length;)
     done += (await file.write(bytes, done, bytes.length - done, position + done)).bytesWritten
 }
 

@@ -53,9 +53,9 @@ impl AwaitedThreads {
         assert!(slot.try_lock(), "a new mutex is free");
         let prepend = |first| {
             slot.next.store(first, SeqCst);
-            Some(ptr::from_ref(slot).cast_mut())
+            ptr::from_ref(slot).cast_mut()
         };
-        self.first.fetch_update(SeqCst, SeqCst, prepend).expect("the update is unconditional");
+        self.first.update(SeqCst, SeqCst, prepend);
     }
 
     /// Returns once every thread in the list has exited, or has used up its time. It allocates nothing.

@@ -166,7 +166,8 @@ pub(super) fn unmap(context: &Context) -> Outcome {
     }
     let list = data.get(..list_bytes as usize).filter(|list| list.len() >= 8);
     let (header, descriptors) = list.ok_or(Sense::PARAMETER_LIST_LENGTH)?.split_at(8);
-    let descriptors = descriptors.chunks_exact(16).take(number(&header[2..4]) as usize / 16);
+    let descriptors =
+        descriptors.as_chunks::<16>().0.iter().take(number(&header[2..4]) as usize / 16);
     let ranges = descriptors.map(|one| bytes_of(unit, (number(&one[..8]), number(&one[8..12]))));
     let mut ranges = ranges.collect::<Result<Vec<_>, _>>()?;
     let total_bytes: u64 = ranges.iter().map(|(_, length)| length).sum();

@@ -28,10 +28,10 @@ impl Checks {
             Request::WriteShard(write) => (write.volume, write.layer, write.body.as_ref()),
             _ => return,
         };
-        let is_plain = |sector: &[u8]| !is_hole(sector) && value_of(sector).is_some();
+        let is_plain = |sector: &[u8; SECTOR_BYTES]| !is_hole(sector) && value_of(sector).is_some();
         if let Some(Body::Data { data, .. }) = body
             && self.keys.key_of(volume, layer).is_some()
-            && data.chunks_exact(SECTOR_BYTES).any(is_plain)
+            && data.as_chunks::<SECTOR_BYTES>().0.iter().any(is_plain)
         {
             cx.fail(format!("a head sends plaintext for {layer} of volume {volume}"));
         }

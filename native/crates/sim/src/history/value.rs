@@ -17,6 +17,6 @@ pub fn fill(value: u64, sectors: u64) -> Bytes {
 /// Returns the value of one sector, or `None` if its words differ, which means corrupt data.
 pub fn value_of(sector: &[u8]) -> Option<u64> {
     let first: [u8; 8] = sector[..8].try_into().expect("a sector has at least 8 bytes");
-    let same = sector.chunks_exact(8).all(|word| word == first);
+    let same = sector.as_chunks::<8>().0.iter().all(|word| *word == first);
     same.then_some(u64::from_le_bytes(first))
 }

@@ -194,7 +194,8 @@ impl Wipes {
         self.end_command(cx);
         let window = &mut self.pass.as_mut().expect("a pass outlives its commands").window;
         if let Some(cells) = cells {
-            *window = cells.chunks_exact(CELL_BYTES as usize).map(|cell| !is_hole(cell)).collect();
+            let (cells, _) = cells.as_chunks::<{ CELL_BYTES as usize }>();
+            *window = cells.iter().map(|cell| !is_hole(cell)).collect();
         }
     }
 

@@ -184,12 +184,12 @@ fn is_ext(first: &[u8]) -> bool {
 /// Each has an uberblock ring at offset 128 KiB, with slots of at least 1 KiB.
 fn has_zfs_label(first: &[u8], last: &[u8]) -> bool {
     const MAGIC: u64 = 0x00ba_b10c;
-    let is_uberblock = |slot: &[u8]| {
+    let is_uberblock = |slot: &[u8; 1024]| {
         let word = u64::from_le_bytes(std::array::from_fn(|i| slot[i]));
         word == MAGIC || word.swap_bytes() == MAGIC
     };
     let ring = |label: &[u8]| {
-        label.get(128 << 10..256 << 10).is_some_and(|r| r.chunks_exact(1024).any(is_uberblock))
+        label.get(128 << 10..256 << 10).is_some_and(|r| r.as_chunks().0.iter().any(is_uberblock))
     };
     let labels = |end: &[u8]| end.chunks(256 << 10).any(ring);
     let aligned = last.len() - last.len() % (256 << 10);

@@ -184,7 +184,7 @@ impl<'a> Scan<'a> {
         let malformed =
             || RecoveryError::Damaged { what: Damage::Record { lsn: batch.header.at.lsn } };
         let mut r = Reader::new(batch.records());
-        let mut blocks = batch.data.chunks_exact(BLOCK_BYTES);
+        let mut blocks = batch.data.as_chunks::<BLOCK_BYTES>().0.iter();
         let mut intact = true;
         for _ in 0..batch.header.records {
             let record = DataRecord::decode(&mut r).ok_or_else(malformed)?;

@@ -26,7 +26,8 @@ impl Store {
         let state = &mut self.cx.state;
         let at = state.tables.locate(pg, layer, block).expect("the layer and the PG exist");
         let mut bytes = Vec::new();
-        for (key, crcs) in at.keys(crcs.len() as u64).zip(crcs.chunks_exact(CHUNK as usize)) {
+        let (chunks, _) = crcs.as_chunks::<{ CHUNK as usize }>();
+        for (key, crcs) in at.keys(crcs.len() as u64).zip(chunks) {
             let run = state.space.allocate(Stream::Runs, CHUNK).filter(|(_, len)| *len == CHUNK);
             let (first, _) = run.expect("a slot is empty");
             let mut entry = Entry::new(key.chunk);

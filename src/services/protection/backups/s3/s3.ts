@@ -278,7 +278,7 @@ export class S3Bucket implements Bucket, ExclusiveBucket {
     }
     const request = { method: 'GET', query } as const
     const seenQueries = new Set([JSON.stringify(query)])
-    for (const pages: string[] = []; ; ) {
+    for (const pages: string[] = []; ;) {
       const object = new (native().BackupObject)(null, null)
       await this.call(request, object)
       const page = object.text() ?? ''

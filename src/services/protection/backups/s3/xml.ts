@@ -5,7 +5,7 @@ export function elements(xml: string, name: string): string[] {
   const open = `<${name}>`
   const close = `</${name}>`
   const found: string[] = []
-  for (let start = xml.indexOf(open); start >= 0; ) {
+  for (let start = xml.indexOf(open); start >= 0;) {
     const end = xml.indexOf(close, start)
     if (end < 0) break
     found.push(xml.slice(start + open.length, end))

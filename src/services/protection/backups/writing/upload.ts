@@ -108,7 +108,7 @@ async function* pagesOfChanges(
   first: number,
   signal: AbortSignal,
 ): AsyncGenerator<ChangedRange[]> {
-  for (let offset = first; ; ) {
+  for (let offset = first; ;) {
     const page = await inBackground(signal, null, async transfer =>
       unwrap(await transfer.changes(source, base, offset, changedRangesMax)),
     )

@@ -47,7 +47,7 @@ export async function* cutIntoWindows(
   for await (const page of pages) {
     for (const { offset: first, length: whole, zero } of page) {
       invariant(window.start <= first && first + whole <= bounds.end, 'the changes ascend')
-      for (let offset = first; offset < first + whole; ) {
+      for (let offset = first; offset < first + whole;) {
         if (room <= 0) {
           yield { ...window, end: offset }
           window = { start: offset, end: bounds.end, changes: [], data: 0 }

@@ -112,7 +112,7 @@ pub(super) fn is_lost(state: &BlockState) -> bool {
 /// Copies data blocks into one buffer.
 fn concatenate(states: &[BlockState]) -> Bytes {
     let mut buffer = AlignedBuf::zeroed(states.len() * BLOCK_BYTES);
-    for (to, state) in buffer.chunks_exact_mut(BLOCK_BYTES).zip(states) {
+    for (to, state) in buffer.as_chunks_mut::<BLOCK_BYTES>().0.iter_mut().zip(states) {
         let BlockState::Data { data, .. } = state else { unreachable!("a run has one kind") };
         to.copy_from_slice(data);
     }
