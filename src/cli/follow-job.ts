@@ -35,7 +35,8 @@ export async function followJob<T extends JobStatus | undefined>(
         next,
       })
     }
-    if (!job?.progress) continue
+    // The total is zero until the job has measured its work, and if it has nothing to send.
+    if (!job?.progress?.total) continue
     total = job.progress.total
     bar?.update(Math.min(job.progress.done, total - 1), total)
   }
