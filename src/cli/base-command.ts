@@ -162,6 +162,8 @@ export abstract class ShoalCommand extends PrintingCommand {
   protected override print(isJson: boolean, value: unknown, text: () => string): void {
     if (this.#hasChanged && isJson) this.#result = value as object
     else super.print(isJson, value, text)
+    // A command that observes its changes gives its verdict when it has ended.
+    if (this.#hasChanged) return
     if ((value as { changed?: unknown } | null)?.changed === false) this.note(unchangedNote)
   }
 

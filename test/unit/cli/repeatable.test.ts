@@ -39,6 +39,13 @@ test('a creation, a change and a deletion each say whether they changed anything
   assert.equal(seen, [true, true, false, true, false])
 })
 
+test('a repeated command says once that nothing was changed', async () => {
+  const create = 'volume create twice --size 1GiB --if-absent'
+  await shoal(create)
+  for (const line of [create, `${create} --json`, 'host delete esx --if-exists'])
+    assert.is((await shoal(line)).stderr, 'nothing was changed\n', line)
+})
+
 test('the whole history can be listed', async () => {
   for (const line of ['history --all', 'history --since 1d']) {
     const { code, stderr } = await shoal(line)
