@@ -3,7 +3,6 @@
 // (test/vm/scripts/shoal-lib.sh).
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { peerPaths } from '../../src/common/paths.ts'
 import { type CommandResult, runShoal, shoalPath } from '../helpers/run-shoal.ts'
@@ -36,7 +35,8 @@ export interface GuestShape {
 export async function makeCluster(shape: GuestShape, program = shoalPath): Promise<GuestCluster> {
   const shoal = (args: string[]) => runShoal(args, { program })
   const { peers, disks, volumeSize = '384MiB', ec, moreVolumes = [] } = shape
-  const dir = mkdtempSync(join(tmpdir(), 'shoal-guest-'))
+  // A benchmark may set TMPDIR to /dev/shm, which a guest cannot see.
+  const dir = mkdtempSync('/tmp/shoal-guest-')
   const demo = ['--dir', dir]
   const sizes = ['--peers', String(peers), '--disks', String(disks), '--disk-size', diskSize]
   succeeded(await shoal(['demo', 'up', ...demo, ...sizes, '--no-volume', '--timeout', '100s']))
