@@ -12,11 +12,15 @@ import { sleep } from '../sleep.ts'
 const concurrency = 16
 const limitMs = 600_000
 
+type Opener = (uri: string) => Promise<NbdSocket | null>
+
 /** Three peers and `count` small volumes. */
 export class ManyVolumes {
   readonly net: NetCluster
   readonly history = new History()
   readonly #names: string[]
+  /** The peers that have seen this process as a client, and would refuse it after a takeover. */
+  readonly #visited = new Set<string>()
 
   constructor({ count, ...options }: { count: number } & Partial<NetOptions>) {
     this.net = new NetCluster({ peers: 3, ...options })
@@ -36,8 +40,9 @@ export class ManyVolumes {
   /** Exports every volume at the peer `at`, and reads and writes it once. */
   async use(at: string): Promise<void> {
     const { api } = this.net.peer(at)
+    const open = this.#openerAt(at)
     await this.#eachOf(async (name, block) =>
-      this.#useOne((await exportAt(api, name, { limitMs })).uri, block),
+      this.#useOne(open, (await exportAt(api, name, { limitMs })).uri, block),
     )
   }
 
@@ -48,7 +53,8 @@ export class ManyVolumes {
       this.net.peer(to).api.call('export.move', { body }),
     )
     const uris = new Map(exports.map(one => [one.volume, one.uri]))
-    await this.#eachOf((name, block) => this.#useOne(uris.get(name)!, block))
+    const open = this.#openerAt(to)
+    await this.#eachOf((name, block) => this.#useOne(open, uris.get(name)!, block))
   }
 
   /** Runs `act` and prints its duration. */
@@ -73,10 +79,17 @@ export class ManyVolumes {
     await this.timed('created', () => this.#eachOf(create))
   }
 
-  async #useOne(uri: string, block: number): Promise<void> {
+  /** A new client starts a process for each connection, which takes far longer than a failover. */
+  #openerAt(peer: string): Opener {
+    if (this.#visited.has(peer)) return NbdSocket.open
+    this.#visited.add(peer)
+    return NbdSocket.reopen
+  }
+
+  async #useOne(open: Opener, uri: string, block: number): Promise<void> {
     const end = Date.now() + limitMs
     for (;;) {
-      const socket = await NbdSocket.open(uri)
+      const socket = await open(uri)
       if (socket) {
         const client = this.history.client(socket, block)
         const isDone = (await client.read(0)) !== null && (await client.write(0))
