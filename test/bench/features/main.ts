@@ -6,7 +6,7 @@ import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { envName } from '../../../src/common/config.ts'
 import { parseSize } from '../../../src/common/units.ts'
-import { packageRoot } from '../../../src/common/version.ts'
+import { packageRoot, programVersion } from '../../../src/common/version.ts'
 import { buildRevision, resolveCommit } from '../against/revision.ts'
 import { blkioFio } from '../blkio-fio.ts'
 import { withSection } from '../io/page.ts'
@@ -113,7 +113,8 @@ async function measureBuilds(options: Options): Promise<Sample[]> {
 function describe({ rounds, medium, commit }: Options): string {
   const machine = `${cpus().length} cores (${cpus()[0]?.model}, Linux ${release()})`
   const ratios = commit ? ` The ratio to commit ${commit.slice(0, 8)} follows in parentheses.` : ''
-  return `Each figure is the median of ${rounds} runs on ${medium}, with ${machine}.${ratios}`
+  const runs = rounds === 1 ? 'from one run' : `the median of ${rounds} runs`
+  return `Each figure is ${runs} of release ${programVersion()} on ${medium}, with ${machine}.${ratios}`
 }
 
 let options: Options
