@@ -491,6 +491,27 @@ fn guard_of_a_transaction() {
 }
 
 #[test]
+fn fields_of_level_5() {
+    let chap =
+        HostChap { id: Hex([1; 8]), is_mutual: false, copies: vec![], guards_discovery: true };
+    let mut commands = site_commands().into_iter();
+    let Some(Command::StartRestore { volume, source, .. }) =
+        commands.find(|command| matches!(command, Command::StartRestore { .. }))
+    else {
+        panic!("there is a sample of a restore");
+    };
+    let origin = Some((VolumeId(5), SnapshotId(6)));
+    let parts = [
+        encode_lowest(&[], &chap, u32::MAX),
+        encode_lowest(&[], &Command::StartRestore { volume, source, origin }, u32::MAX),
+        encode_lowest(&[], &Kind::Name, u32::MAX),
+        encode_lowest(&[], &Kind::Transaction, u32::MAX),
+    ];
+    assert!(parts.iter().all(|(level, _)| *level == 5));
+    check("meta-fields-level-5.bin", &joined(parts.map(|(_, bytes)| bytes)));
+}
+
+#[test]
 fn endpoint_with_tls() {
     let access = vec![HostAccess { host: "h".into(), read_only: true }];
     let (address, error) = ("10.0.0.1:10809".into(), Some("e".into()));
