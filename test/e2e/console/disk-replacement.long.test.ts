@@ -1,6 +1,6 @@
 // An administrator replaces disks in the web console: with a reload in the middle, and at the old
-// drive's path.
-import { renameSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
+// drive's path. It needs root.
+import { rmSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Browser } from 'playwright-core'
 import { suite } from 'uvu'
@@ -8,16 +8,20 @@ import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { ConsoleTab, launchBrowser } from '../../helpers/clients/console-tab.ts'
 import { createVolume } from '../../helpers/cluster/api.ts'
+import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { noise, Site } from '../../helpers/cluster/site.ts'
+import { requireRoot } from '../../helpers/require-root.ts'
 import { outcomeOf } from '../../helpers/scenarios/tasks.ts'
 import { until } from '../../helpers/until.ts'
 
+requireRoot('a loop device')
 process.env.SHOAL_API_REMOTE_PROVISIONING = 'true'
 const test = suite('replacing disks in the web console')
 const site = new Site()
 const image = Buffer.alloc(4 * 2 ** 20)
 let browser: Browser
 let tab: ConsoleTab
+let drive: string | undefined
 
 const disksOf = async (peer: string) =>
   (await site.api.call('disk.list')).filter(one => one.peer === peer)
@@ -48,6 +52,7 @@ before(test, async () => {
 test.after(async () => {
   await browser?.close()
   await site.down()
+  if (drive) await tool('losetup', '--detach', drive)
 })
 
 test('a replacement continues after a reload, and the page shows it', async () => {
@@ -78,9 +83,13 @@ test("a blank drive at the failed disk's path takes its place, and is not remove
   const blank = `${old!.path}.blank`
   writeFileSync(blank, '')
   truncateSync(blank, old!.size)
+  // The daemon would rebuild the disk on a blank file by itself, but leaves a device alone.
+  drive = (await tool('losetup', '--find', '--show', blank)).trim()
   await openReplacement(old!.id)
-  renameSync(blank, old!.path)
   await tab.fill({ Path: old!.path })
+  // The drive arrives only after the dialog has refused its path.
+  await tab.dialog.getByRole('alert').waitFor()
+  symlinkSync(drive, old!.path)
   await tab.see(`rebuild disk ${old!.id} on the blank drive`)
   await tab.submit()
   const outcome = await outcomeFor(old!.id)

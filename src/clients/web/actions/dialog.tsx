@@ -13,6 +13,8 @@ import { FieldInput } from './fields.tsx'
 
 /** The pause in typing after which the preview is repeated. */
 const previewDelayMs = 350
+/** The pause after a failed preview, whose cause may pass without a change of the input. */
+const previewRetryMs = 3_000
 
 /**
  * Shows a button for each action that the session's role permits. With a `subject`, which screen
@@ -231,9 +233,11 @@ function usePreview({ preview, fields = [] }: Action, values: Record<string, str
         }),
         error => ({ error }),
       )
-      if (isCurrent) setLast({ values, ...outcome })
+      if (!isCurrent) return
+      setLast({ values, ...outcome })
+      if ('error' in outcome) timer = setTimeout(check, previewRetryMs)
     }
-    const timer = setTimeout(check, last ? previewDelayMs : 0)
+    let timer = setTimeout(check, last ? previewDelayMs : 0)
     return () => {
       isCurrent = false
       clearTimeout(timer)
