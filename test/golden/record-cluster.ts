@@ -20,9 +20,12 @@ import { until } from '../helpers/until.ts'
 import { recordClient, useLevel2 } from './record-level-2.ts'
 import { useLevel3 } from './record-level-3.ts'
 import { oddVolumeBytes, useLevel4 } from './record-level-4.ts'
+import { useLevel5 } from './record-level-5.ts'
 import { createMirrors, createSchedules, createServices } from './record-services.ts'
 
 const MiB = 2 ** 20
+/** A disk keeps a copy of the cluster state in 1/4096 of its size, and this state exceeds 64 KiB. */
+const frozenDiskSize = '512MiB'
 const peers = ['p1', 'p2', 'p3']
 const initiator = 'iqn.2026-01.test:frozen'
 /** The recycle bin must not be emptied, however late a version opens the cluster. */
@@ -66,7 +69,7 @@ export async function populate(demo: ModelledCluster, far: ModelledCluster, disk
 export async function recordCluster(name: string): Promise<void> {
   const [demo, far] = [new ModelledCluster(), new ModelledCluster()]
   try {
-    const { iscsi, backup } = await populate(demo, far, '64MiB').finally(() => far.down())
+    const { iscsi, backup } = await populate(demo, far, frozenDiskSize).finally(() => far.down())
     await useLevel2(demo, line => demo.run(line))
 
     await restart(demo)
@@ -75,6 +78,7 @@ export async function recordCluster(name: string): Promise<void> {
     await demo.run('share set nfs --privileged-ports')
     await useLevel3(demo)
     await useLevel4(demo)
+    const cloneBackup = await useLevel5(demo)
     const client = await recordClient(demo)
     await waitForStateBackups(demo)
     for (const volume of ['plain', 'coded', 'secret', 'packed', 'copy']) {
@@ -86,7 +90,8 @@ export async function recordCluster(name: string): Promise<void> {
     await demo.put('plain', 4, pattern(2))
     await demo.killAtOnce(...peers)
     const images = Object.fromEntries([...demo.images].map(([id, image]) => [id, sha256(image)]))
-    packCluster(name, { level, dir: demo.dir, images, shown, iscsi, backup, client, records })
+    const backups = { backup, cloneBackup }
+    packCluster(name, { level, dir: demo.dir, images, shown, iscsi, ...backups, client, records })
   } finally {
     await demo.down()
   }

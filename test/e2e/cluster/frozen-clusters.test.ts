@@ -51,7 +51,7 @@ async function expectRestore(
   source: ThawedCluster,
   target: string,
 ): Promise<void> {
-  const { backup, images, level } = source.contents
+  const { backup, cloneBackup, images, level } = source.contents
   const { directory, volume, snapshot } = backup
   const restored = `restored-${level}`
   await cluster.run(
@@ -61,6 +61,11 @@ async function expectRestore(
     `backup restore ${target}/${volume}@${snapshot} ${restored} --policy three --wait`,
   )
   assert.is(await cluster.hashOf(restored), images[volume])
+  if (cloneBackup) {
+    const name = `${target}/${cloneBackup.volume}@${cloneBackup.snapshot}`
+    await cluster.run(`backup restore ${name} ${restored}-clone --policy three --wait`)
+    assert.is(await cluster.hashOf(`${restored}-clone`), images[cloneBackup.volume])
+  }
   const stored = await cluster.api().call('backup.list', { params: { name: target } })
   const pinned = stored.filter(one => one.pinned).map(one => one.volume)
   assert.equal(pinned.sort(), level >= 2 ? ['packed', 'shrunk'] : [])

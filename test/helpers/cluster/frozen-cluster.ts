@@ -2,7 +2,7 @@
 // holds the peer directories with their disks. Its keys and secrets protect nothing.
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, globSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { constants, zstdCompressSync, zstdDecompressSync } from 'node:zlib'
 import type { ApiClient } from '../../../src/api/client.ts'
@@ -24,6 +24,8 @@ export interface FrozenContents {
   iscsi: { volume: string; host: string; initiator: string; secret: string }
   /** A backup of a volume of `images`. Its directory is relative to `dir`. */
   backup: { target: string; directory: string; volume: string; snapshot: string }
+  /** From level 5 on: a backup in the same target that builds on the backup of its image. */
+  cloneBackup?: { volume: string; snapshot: string }
   /** From level 2 on: a restricted client, and a volume of `images` that it may use. */
   client?: { peer: DemoPeer; volume: string }
   /** What `readRecords` returned. */
@@ -62,6 +64,9 @@ export async function readLun(
 
 /** Stores the cluster in `contents.dir`, without its logs, sockets and pid files. */
 export function packCluster(name: string, contents: FrozenContents): void {
+  // tar looks for zeros only in files that have holes.
+  for (const disk of globSync(join(contents.dir, 'p?/disks/*')))
+    execFileSync('fallocate', ['--dig-holes', disk])
   const sparse = ['--sparse', '--hole-detection=raw']
   const plain = ['--sort=name', '--owner=0', '--group=0', '--numeric-owner', '--mtime=@0']
   const omitted = ['p?/run', 'p?/log', '*.sock', '*.lock'].map(pattern => `--exclude=./${pattern}`)

@@ -33,6 +33,7 @@ export async function readRecords(api: ApiClient, dir: string): Promise<Record<s
     ...(await readLevel2(api)),
     ...(await readLevel3(dir)),
     ...(await readLevel4(dir)),
+    ...(await readLevel5(api)),
   }
 }
 
@@ -84,6 +85,17 @@ async function readLevel4(dir: string): Promise<Record<string, unknown>> {
     disk_classes: pick(await api.call('disk.list'), 'id class'),
     policy_classes: pick(await api.call('policy.list'), 'name class'),
     service_extras: pick(await api.call('service.list'), 'name extra_units extra_addresses probe'),
+  }
+}
+
+/** Returns what test/golden/record-level-5.ts has added. */
+async function readLevel5(api: ApiClient): Promise<Record<string, unknown>> {
+  const projects = await api.call('project.list')
+  return {
+    project_settings: pick(
+      projects,
+      'name iops_max write_bandwidth_max burst_ms default_policy suspended',
+    ),
   }
 }
 
