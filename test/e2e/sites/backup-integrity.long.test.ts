@@ -72,7 +72,8 @@ async function correctTime(by_ms: number): Promise<void> {
 }
 
 before(test, async () => {
-  await site.up('--peers', '1', '--disk-size', '256MiB', '--no-volume')
+  // The last test needs the disk's copy of the cluster state, which gets 1/4096 of the disk.
+  await site.up('--peers', '1', '--disk-size', '1GiB', '--no-volume')
   await addTarget('nas')
 })
 test.after(() => site.down())
@@ -398,7 +399,7 @@ test('a restore that cannot fit is refused before it fills the pool', async () =
   const path = join(directory, manifestKey((await list('live'))[0]!))
   const manifest = JSON.parse(readFileSync(path, 'utf8'))
   assert.is(manifest.data_bytes, 64 * KiB)
-  writeFileSync(path, JSON.stringify({ ...manifest, data_bytes: 256 * MiB }))
+  writeFileSync(path, JSON.stringify({ ...manifest, data_bytes: 1024 * MiB }))
   for (const name of ['huge', 'live@huge'])
     await failure(startRestore('live', null, name), 'no_space')
 })
