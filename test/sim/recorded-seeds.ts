@@ -63,7 +63,7 @@ export const recordedSeeds: Record<Mutant, Recorded> = {
   CopyResumesAfterLoss: row(15, 'mirrors,losses', 3, 'copy-differs'),
   ManualBackupExpires: row(4, 'backups', 12, 'retention'),
   RehearsalTakesOver: row(1, 'rebuild', 3, 'rehearsal'),
-  ImageDeleted: row(2, 'clones', 4, 'image-deleted'),
+  ImageDeleted: row(5, 'clones', 4, 'image-deleted'),
   ImageUnequal: row(5, 'clones', 4, 'backup-differs'),
   ImageLocksEnd: row(6, 'clones', 6, 'backup-unlocked'),
 }

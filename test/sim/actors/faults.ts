@@ -100,7 +100,15 @@ export class Faults {
       ),
       ...world.clusters
         .slice(1)
-        .map(() => setting('the link is down', world, { isLinkUp: false }, { isLinkUp: true })),
+        .flatMap(() => [
+          setting('the link is down', world, { isLinkUp: false }, { isLinkUp: true }),
+          setting(
+            'the link resets streams',
+            world,
+            { streamResetRate: 0.3 },
+            { streamResetRate: 0 },
+          ),
+        ]),
     ]
     const stall: Fault = {
       name: `the heads of ${name} cut no snapshots`,

@@ -178,7 +178,8 @@ export class SimTransfer implements JobTransfer {
   async #put(record: StreamRecord): Promise<void> {
     const channel = this.#channel!
     await ioStep(this.#process, this)
-    if (!this.#process.peer.cluster.world.isLinkUp) channel.break()
+    const { isLinkUp, streamResetRate, dice } = this.#process.peer.cluster.world
+    if (!isLinkUp || (streamResetRate > 0 && dice.chance(streamResetRate))) channel.break()
     if (channel.isBroken) throw new IoError('the connection was reset')
     channel.records.push(record)
     channel.onChange()

@@ -43,6 +43,8 @@ export class World implements Referee {
   readonly commands = new Map<Command['type'], number>()
   /** Whether the clusters reach each other. */
   isLinkUp = true
+  /** The probability that the link between the clusters breaks a stream at each of its records. */
+  streamResetRate = 0
   /** The bytes that a block adds to a part, so that the size of a backup follows its data. */
   storedBlockBytes = 200
   /** Whether the clusters save their configurations in their targets, which takes many requests. */
