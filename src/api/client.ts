@@ -122,10 +122,12 @@ export class ApiClient {
    *   out; `denied` if the socket is not accessible or the certificate is not trusted;
    *   `unsupported` if the daemon is too old.
    */
-  async call<K extends EndpointName>(
-    name: K,
-    input: CallInput<K> = {},
-  ): Promise<Contract[K]['reply']> {
+  call<K extends EndpointName>(name: K, input: CallInput<K> = {}): Promise<Contract[K]['reply']> {
+    const send = () => this.#call(name, input)
+    return this.#shown?.watch(name, input.body, send) ?? send()
+  }
+
+  async #call<K extends EndpointName>(name: K, input: CallInput<K>): Promise<Reply<K>> {
     if (this.#checksVersion) await this.checkVersion()
     const { method, path } = endpoint(name)
     const timeoutMs = isQuickRead(name) ? this.#readTimeoutMs : this.#timeoutMs

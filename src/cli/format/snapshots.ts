@@ -1,4 +1,5 @@
 // Formats snapshots and their schedules for the `shoal snapshot` commands and `volume show`.
+import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { formatInterval } from '../../common/duration.ts'
 import { formatTier } from '../../common/retention.ts'
@@ -71,4 +72,10 @@ export function formatRetention({ keep }: Pick<Schedule, 'keep'>): string {
 /** Formats an RFC 3339 time in whole seconds, or a dash. */
 export function formatTime(iso: string | null): string {
   return iso?.replace(/\.\d+Z$/, 'Z') ?? '-'
+}
+
+/** Returns the names after the @ of a volume's snapshots. A prompt that follows is bound to this list. */
+export async function listSnapshotNames(api: ApiClient, volume: string): Promise<string[]> {
+  const all = await api.call('snapshot.list', { query: { volume, usage: false } })
+  return all.map(one => one.name.split('@')[1]!)
 }

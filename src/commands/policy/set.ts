@@ -1,6 +1,13 @@
 import { Args, Flags } from '@oclif/core'
 import type { ClientValues } from '../../cli/base-command.ts'
-import { ChangeCommand, changeFlags, type PolicyChange } from '../../cli/change-command.ts'
+import {
+  type Change,
+  ChangeCommand,
+  changeFlags,
+  describeRisks,
+  type PolicyChange,
+  tryForecast,
+} from '../../cli/change-command.ts'
 import type { ConfirmValues } from '../../cli/confirm.ts'
 import { renderFields } from '../../cli/format/output.ts'
 import { domains, parseDomainLimits } from '../../cli/parse/domain-limits.ts'
@@ -113,9 +120,9 @@ export default class PolicySet extends ChangeCommand {
     if (first) return this.#setSettings(args.name, settings, flags)
     if (isUnchanged)
       throw new ShoalError('usage', 'nothing to set', { next: 'add --help to list the settings' })
-    const isConfirmed = !flags['dry-run'] && (await this.#confirmFewerReplicas(args.name, flags))
-    if (isConfirmed) flags.confirm = args.name
     const policySet = { type: 'policy_set' as const, policy: args.name, change }
+    const isConfirmed = !flags['dry-run'] && (await this.#confirmFewerReplicas(policySet, flags))
+    if (isConfirmed) flags.confirm = args.name
     const name = flags.rename ?? args.name
     await this.change(policySet, flags, `updated policy ${name}`)
     if (!flags['dry-run'] && change.copies !== null && change.min_in_sync === null)
@@ -147,23 +154,22 @@ export default class PolicySet extends ChangeCommand {
   }
 
   /**
-   * Asks the operator to confirm a change that lowers the number of replicas. Returns whether it
-   * has asked.
+   * Asks the operator to confirm a change that lowers the number of replicas, with all its risks.
+   * Returns whether it has asked.
    */
   async #confirmFewerReplicas(
-    name: string,
-    flags: ConfirmValues &
-      ClientValues & {
-        replicas?: number | undefined
-      },
+    change: Change & { policy: string },
+    flags: ConfirmValues & ClientValues & { replicas?: number | undefined },
   ): Promise<boolean> {
     if (flags.replicas === undefined) return false
-    const policy = await this.client(flags).call('policy.show', { params: { name } })
+    const [api, name] = [this.client(flags), change.policy]
+    const policy = await api.call('policy.show', { params: { name } })
     if (policy.copies === null || flags.replicas >= policy.copies) return false
     const action =
       `reduce the ${policy.volumes} volumes of policy ${name} ` +
       `from ${policy.copies} to ${flags.replicas} replicas`
-    await this.confirmDestructive(action, name, flags)
+    const risks = describeRisks(await tryForecast(api, change))
+    await this.confirmDestructive([action, ...risks].join('; '), name, flags)
     return true
   }
 }

@@ -1,7 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import { confirmFlags, ifIdFlag, ShoalCommand } from '../../cli/base-command.ts'
-import { abbreviate } from '../../cli/format/snapshots.ts'
+import { abbreviate, listSnapshotNames } from '../../cli/format/snapshots.ts'
 import { hasCode, ifExistsFlag } from '../../cli/repeatable.ts'
 import { formatInterval } from '../../common/duration.ts'
 
@@ -34,10 +34,11 @@ export default class VolumeDelete extends ShoalCommand {
     const api = this.client(flags)
     const { name } = args
     const params = { name }
-    const { id, snapshots } = await api.call('volume.show', { params })
+    const { id } = await api.call('volume.show', { params, query: { usage: false } })
     const retentionMs = flags.purge ? 0 : await readRetentionMs(api)
     const keep_snapshots = flags['keep-snapshots']
-    const action = describeDeletion(name, keep_snapshots ? [] : snapshots, retentionMs)
+    const snapshots = keep_snapshots ? [] : await listSnapshotNames(api, name)
+    const action = describeDeletion(name, snapshots, retentionMs)
     await this.confirmDestructive(action, name, flags)
     const query = { purge: flags.purge, keep_snapshots }
     // The name may have passed to another volume while the prompt was waiting.

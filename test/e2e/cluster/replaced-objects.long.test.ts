@@ -1,5 +1,6 @@
 // Runs every command that can ask for a confirmation on a terminal, and gives the name of its object to
-// another while the prompt is open. Nothing may change. A new command with --confirm must be listed here.
+// another while the prompt is open, or adds to what the prompt has listed. Nothing may change. A new
+// command with --confirm must be listed here.
 // The commands that need a drive or a backup run on a real peer, and the others on the API alone.
 import { execFileSync } from 'node:child_process'
 import {
@@ -76,13 +77,16 @@ const changeService =
     })
 const service = changeService(() => ({ identity: 'f'.repeat(32) }))
 const account = { user: 'ada', account: 'a'.repeat(12) }
-const lastingToken: Replacement = async (_, { api, cluster }) => {
-  await api.call('token.revoke', { params: { name: 'ci' } })
-  await api.call('token.create', { body: { name: 'ci', role: 'viewer', ttl_ms: 60_000 } })
+async function createLastingToken(name: string, { api, cluster }: ApiFixture): Promise<void> {
+  await api.call('token.create', { body: { name, role: 'viewer', ttl_ms: 60_000 } })
   await cluster.change(state => {
-    const hash_start = named(state.api_tokens, 'ci').hash.slice(0, 16)
-    return tokenCreators.write(state, 'ci', { ...account, hash_start })
+    const hash_start = named(state.api_tokens, name).hash.slice(0, 16)
+    return tokenCreators.write(state, name, { ...account, hash_start })
   })
+}
+const lastingToken: Replacement = async (_, fixture) => {
+  await fixture.api.call('token.revoke', { params: { name: 'ci' } })
+  await createLastingToken('ci', fixture)
 }
 const reservation: Replacement = (state, { cluster }) =>
   cluster.change({
@@ -126,6 +130,22 @@ const drainingP4: Replacement = state => {
 }
 const enabledService = changeService(old => ({ settings: { ...old.settings, is_enabled: true } }))
 
+const hardDisk =
+  (fields: Partial<ClusterState['disks'][number]>): Replacement =>
+  state => {
+    addDisk(state, 4)
+    Object.assign(state.disks.at(-1)!, { class: 'hdd', ...fields })
+  }
+/** A fourth disk that gets no data until it grows, or the others are too few. */
+const tinyDisk =
+  (peer: number): Replacement =>
+  (state, fixture) => {
+    named(state.policies, 'default').failure_domain = 'rack'
+    return hardDisk({ peer, size_bytes: 2 ** 20, weight: 1 })(state, fixture)
+  }
+const withoutWeakPolicy: Replacement = (_, { api }) =>
+  api.call('policy.delete', { params: { name: 'weak' } })
+
 /** For each command: a line that asks, the replacement, and what the cluster needs before that. */
 const lines: Record<string, [string, Replacement, Replacement?]> = {
   'export create': ['--from p2 --takeover', peer('p2'), exportOnP2],
@@ -134,6 +154,7 @@ const lines: Record<string, [string, Replacement, Replacement?]> = {
   'mirror promote': ['twin --force', mirror, secondary],
   'peer drain': ['p2 --exports-to p1', peer('p2'), exportOnP2],
   'peer maintenance': ['p2 on --exports-to p1', peer('p2'), exportOnP2],
+  'peer set': ['p1,p2 --domain rack=r1', peer('p2'), tinyDisk(4)],
   'peer undrain': ['p4', peer('p4'), drainingP4],
   'policy recover': ['default --allow-data-loss', policy, lostGroup],
   'project suspend': ['shop', project, busyProject],
@@ -159,6 +180,33 @@ const lines: Record<string, [string, Replacement, Replacement?]> = {
   'volume resize': ['plain 50TiB', volume('plain')],
   'volume set': ['plain --policy weak', volume('plain')],
 }
+
+const newSnapshot: Replacement = (_, { api }) =>
+  api.call('snapshot.create', {
+    body: { snapshots: ['plain@late'], keep_ms: null, lock_ms: null, freeze: false },
+  })
+/** The risks of a change for the default policy now apply to a second policy too. */
+const secondPolicy: Replacement = state => {
+  named(state.volumes, 'plain').policy = named(state.policies, 'spare').id
+}
+const secondToken: Replacement = (_, fixture) => createLastingToken('csi', fixture)
+const secondExport: Replacement = async (_, { api }) => {
+  await createVolume(api, 'newer', 2 ** 20)
+  await api.call('export.create', { body: { volume: 'newer', kind: 'nbd' } })
+}
+
+/** Lines whose prompt lists what would be harmed, what adds to that list, and the preparation. */
+const listingLines: [string, string, Replacement, Replacement?][] = [
+  ['disk drain', '1', secondPolicy, tinyDisk(4)],
+  ['disk remove', '1 --force --allow-degraded', secondPolicy, withoutWeakPolicy],
+  ['disk resize', '4 --size 4GiB', secondPolicy, tinyDisk(1)],
+  ['disk set', '4 --weight 1', secondPolicy, hardDisk({ weight: 0 })],
+  ['disk undrain', '4', secondPolicy, hardDisk({ state: 'draining' })],
+  ['project suspend', 'shop', secondExport, busyProject],
+  ['token revoke', 'ada --user', secondToken, lastingToken],
+  ['volume delete', 'plain --purge', newSnapshot],
+  ['volume set', 'plain --encrypt --delete-snapshots', newSnapshot],
+]
 
 const site = new Site()
 const drive = (): string => join(site.dir, 'drive')
@@ -227,9 +275,8 @@ const realLines: Record<string, [string, () => unknown, (() => unknown)?]> = {
   'schedule release': ['--all', swapVolume, unprotectedVolume],
 }
 
-// These name the cluster, or a disk by its ID, and neither can pass to another. `peer set` has the
-// prompt of `peer undrain`.
-const others = /^cluster |^disk (?!add|erase|replace)|^peer set$/
+// These name only the cluster, whose name cannot pass to another.
+const others = /^cluster /
 
 async function startCluster(): Promise<ApiFixture> {
   const fixture = await startApi(data => Object.assign(data, { state: routeCluster(), selfId: 1 }))
@@ -247,22 +294,27 @@ async function startCluster(): Promise<ApiFixture> {
   return fixture
 }
 
+const fixtureLines = [
+  ...Object.entries(lines).map(([command, line]) => [command, ...line] as const),
+  ...listingLines,
+]
+
 test('every command with --confirm is listed', async () => {
   const { commands } = await loadCommands(packageRoot, 'source')
   const asking = commands
     .filter(one => 'confirm' in one.flags)
     .map(one => one.id.replaceAll(':', ' '))
-  const listed = [...Object.keys(lines), ...Object.keys(realLines)]
-  assert.equal(asking.filter(name => !others.test(name)).sort(), listed.sort())
+  const listed = new Set([...fixtureLines.map(([name]) => name), ...Object.keys(realLines)])
+  assert.equal(asking.filter(name => !others.test(name)).sort(), [...listed].sort())
 })
 
 function assertRefused({ code, output }: { code: number; output: string }): void {
   assert.is.not(code, 0, output)
-  assert.match(output, 'is not the one that you were shown', output)
+  assert.match(output, /is not the one that you were shown|which you were not shown/, output)
 }
 
-for (const [command, [words, replace, prepare]] of Object.entries(lines)) {
-  test(`${command} changes nothing`, async () => {
+for (const [command, words, replace, prepare] of fixtureLines) {
+  test(`${command} ${words} changes nothing`, async () => {
     const fixture = await startCluster()
     const apply = async (change?: Replacement) => {
       await change?.(fixture.data.state!, fixture)

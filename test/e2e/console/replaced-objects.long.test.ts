@@ -156,4 +156,16 @@ for (const [page, { create, remove }] of Object.entries(kinds)) {
   })
 }
 
+test('a dialog accepts no risk that its preview has not shown', async () => {
+  await site.run(`disk add ${site.dir}/second --size 256MiB`)
+  await site.run('policy create pair --replicas 2 --domain disk')
+  await tab.page.goto(`${site.peer('p1').url}/#/policies`)
+  await tab.page.reload()
+  await tab.button('Edit pair').click()
+  await tab.fill({ Replicas: '1' })
+  await complete()
+  await site.run('volume create late --size 1MiB --policy pair')
+  assert.match(String(await tab.submit().catch(String)), 'which you were not shown')
+})
+
 test.run()

@@ -53,6 +53,47 @@ test('a prompt deletes the volume that it has shown, and no successor', async ()
   assert.equal(await volumes(), ['old', 'other'])
 })
 
+const snapshot = (name: string) =>
+  fixture.api.call('snapshot.create', {
+    body: { snapshots: [name], keep_ms: null, lock_ms: null, freeze: false },
+  })
+
+test('a prompt destroys no snapshot that was taken while it was open', async () => {
+  await create()
+  const line = 'volume delete db --purge'
+  const refused = await confirmAfter(fixture.api.socketPath, line, () => snapshot('db@late'))
+  assert.match(refused.output, 'this also affects snapshot db@late, which you were not shown')
+  assert.is.not(refused.code, 0)
+  assert.equal(await volumes(), ['db'])
+})
+
+test('a list may lose entries, but an entry is not replaced by another of its name', async () => {
+  await create()
+  await snapshot('db@a')
+  await snapshot('db@b')
+  const shown = await show('db')
+  await new ApiClient(fixture.api.socketPath).boundTo(shown).call('snapshot.list')
+  await fixture.api.call('snapshot.delete', {
+    body: { snapshots: ['db@a'], force: false, dry_run: false },
+  })
+  await shown.verify()
+  await snapshot('db@a')
+  await failure(shown.verify(), 'conflict')
+  // A dialog can be submitted again.
+  await failure(shown.verify(), 'conflict')
+})
+
+test('a change is never repeated to compare its list', async () => {
+  const shown = await show('')
+  let sent = 0
+  await shown.watch('token.revoke_user', { user: 'ada' }, async () => ({
+    lasting: [],
+    sent: ++sent,
+  }))
+  await shown.verify()
+  assert.is(sent, 1)
+})
+
 test('a name is recognized in each form in which a command line or a prompt has it', async () => {
   await create()
   const texts = ['db@nightly', 'nas/db', '--volume=db', 'web,db', 'destroy db.', "'db': it has"]

@@ -68,7 +68,7 @@ export function ActionDialog({ action }: { action: Action }) {
   const dialog = useRef<HTMLDialogElement>(null)
   const titleId = useId()
   useLayoutEffect(() => dialog.current!.showModal(), [])
-  const boundClient = useBoundClient(action)
+  const { previewClient, boundClient } = useShownObjects(action)
   const close = () => dialog.current?.close()
   const submit = async (form: Form) => {
     const outcome = await action.run(await boundClient(), form)
@@ -99,6 +99,7 @@ export function ActionDialog({ action }: { action: Action }) {
         <ActionForm
           action={action}
           attempt={attempt}
+          previewClient={previewClient}
           onSubmit={form => void attempt.run(() => submit(form))}
           onCancel={close}
         />
@@ -108,10 +109,10 @@ export function ActionDialog({ action }: { action: Action }) {
 }
 
 /**
- * Notes the objects that the dialog names when it opens. The returned function checks that none of them
- * was replaced, and returns the client for the action.
+ * Notes the objects that the dialog names when it opens. `previewClient` returns the client for a new
+ * preview. `boundClient` checks that what was shown still holds, and returns the client for the action.
  */
-function useBoundClient({ title, command, fields = [] }: Action): () => Promise<ConsoleClient> {
+function useShownObjects({ title, command, fields = [] }: Action) {
   const { client } = useSession()
   const [{ shown, failure }] = useState(() => {
     const shown = new ShownObjects(names => client.call('identity.list', { body: { names } }))
@@ -119,7 +120,11 @@ function useBoundClient({ title, command, fields = [] }: Action): () => Promise<
     const text = [title, command(new Form(initialValues(fields))), ...choices].join(' ')
     return { shown, failure: shown.note(text).catch((thrown: ShoalError) => thrown) }
   })
-  return async () => {
+  const previewClient = () => {
+    shown.forgetLists()
+    return client.boundTo(shown)
+  }
+  const boundClient = async () => {
     const error = await failure
     if (error) {
       const next = 'close this dialog, and open it again'
@@ -128,22 +133,24 @@ function useBoundClient({ title, command, fields = [] }: Action): () => Promise<
     await shown.verify()
     return client.boundTo(shown)
   }
+  return { previewClient, boundClient }
 }
 
 interface FormProps {
   action: Action
   attempt: { isBusy: boolean; error: unknown }
+  previewClient: () => ConsoleClient
   onSubmit: (form: Form) => void
   onCancel: () => void
 }
 
-function ActionForm({ action, attempt, onSubmit, onCancel }: FormProps) {
+function ActionForm({ action, attempt, previewClient, onSubmit, onCancel }: FormProps) {
   const { fields = [] } = action
   const [values, setValues] = useState(() => initialValues(fields))
   const [submitted, setSubmitted] = useState(values)
   const [typed, setTyped] = useState('')
   const form = new Form(values, initialValues(fields))
-  const preview = usePreview(action, values)
+  const preview = usePreview(action, values, previewClient)
   const name = action.confirm?.(form) ?? null
   const isReady = preview.isPassed && !attempt.isBusy && (name === null || typed.trim() === name)
   const thrown = preview.error ?? (submitted === values ? attempt.error : null)
@@ -212,8 +219,11 @@ function Command({ text }: { text: string }) {
 }
 
 /** Runs the action's dry run whenever the required fields are complete and have stopped changing. */
-function usePreview({ preview, fields = [] }: Action, values: Record<string, string>) {
-  const { client } = useSession()
+function usePreview(
+  { preview, fields = [] }: Action,
+  values: Record<string, string>,
+  newClient: () => ConsoleClient,
+) {
   const [last, setLast] = useState<{
     values: object
     content?: ComponentChildren
@@ -226,7 +236,7 @@ function usePreview({ preview, fields = [] }: Action, values: Record<string, str
     if (!preview || !isComplete) return undefined
     let isCurrent = true
     const check = async () => {
-      const outcome = await preview(client, new Form(values, initialValues(fields))).then(
+      const outcome = await preview(newClient(), new Form(values, initialValues(fields))).then(
         // A check may return the reply of its dry run, which would break the rendering of the form.
         content => ({
           content: typeof content === 'string' || isValidElement(content) ? content : null,

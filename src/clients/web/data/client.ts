@@ -52,7 +52,12 @@ export class ConsoleClient {
    * Calls an endpoint and returns its reply.
    * @throws ShoalError with the peer's error code; `unreachable` if there is no complete reply.
    */
-  async call<K extends EndpointName>(name: K, input: Request<K> = {}): Promise<Reply<K>> {
+  call<K extends EndpointName>(name: K, input: Request<K> = {}): Promise<Reply<K>> {
+    const send = () => this.#call(name, input)
+    return this.#shown?.watch(name, input.body, send) ?? send()
+  }
+
+  async #call<K extends EndpointName>(name: K, input: Request<K>): Promise<Reply<K>> {
     const { method, path } = endpoint(name)
     const isRead = method === 'GET'
     try {
