@@ -40,7 +40,18 @@ export function parseSnapshotName(text: string): { volume: string; snapshot: str
       next: `use the form VOLUME@NAME, for example ${volume && isName(volume) ? volume : 'db0'}@monday`,
     })
   }
+  if (/~\d+$/.test(volume)) {
+    throw new ShoalError('usage', `${text} can only be listed, cloned and deleted`, {
+      next: `omit the ID; or, if its volume was deleted: shoal volume clone ${text} NAME`,
+    })
+  }
   return { volume: checkName('volume', volume), snapshot: checkName('snapshot', snapshot) }
+}
+
+/** Like `parseSnapshotName`, but also accepts `VOLUME~ID@SNAPSHOT`, whose `volume` includes the ID. */
+export function parseSnapshotHandle(text: string): { volume: string; snapshot: string } {
+  const { snapshot } = parseSnapshotName(text.replace(/~\d+@/, '@'))
+  return { volume: text.split('@')[0]!, snapshot }
 }
 
 /** Returns true if a volume may be given this name. */

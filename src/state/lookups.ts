@@ -1,7 +1,7 @@
 // Finds volumes, snapshots and policies by name, and explains a name that matches nothing. A peer attaches
 // a snapshot through a *reader*: a hidden, read-only volume record that is named `VOLUME@SNAPSHOT`.
 import { ShoalError } from '../common/errors.ts'
-import { isSnapshotName, parseSnapshotName } from '../common/names.ts'
+import { isSnapshotName, parseSnapshotHandle } from '../common/names.ts'
 import { lookUp, rowsOf } from '../data/read-tracking.ts'
 import {
   type ClusterState,
@@ -75,9 +75,8 @@ export function recycledNamed(state: ClusterState, name: string): RecycledVolume
  * @throws ShoalError `not_found`; `usage` for a malformed name.
  */
 export function findSnapshot(state: ClusterState, name: string): OwnedSnapshot {
-  const id = /^[^@]+?~(\d+)@/.exec(name)?.[1]
-  const parts = parseSnapshotName(name.replace(/~\d+@/, '@'))
-  const volume = findSnapshotOwner(state, id ? `${parts.volume}~${id}` : parts.volume)
+  const parts = parseSnapshotHandle(name)
+  const volume = findSnapshotOwner(state, parts.volume)
   const snapshot = snapshotsOf(volume).find(one => one.name === parts.snapshot)
   if (snapshot) {
     checkExpectedId(name, snapshot.id)

@@ -3,7 +3,7 @@ import type { ApiClient } from '../../api/client.ts'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { abbreviate } from '../../cli/format/snapshots.ts'
 import { ifExistsFlag, unlessAbsent } from '../../cli/repeatable.ts'
-import { parseSnapshotName } from '../../common/names.ts'
+import { parseSnapshotHandle } from '../../common/names.ts'
 import { formatSize } from '../../common/units.ts'
 
 export default class SnapshotDelete extends ShoalCommand {
@@ -49,7 +49,7 @@ export default class SnapshotDelete extends ShoalCommand {
       this.print(flags.json, { snapshots, ...space }, () => text)
       return this.note('dry run: nothing was changed')
     }
-    const short = parseSnapshotName(args.snapshot).snapshot
+    const short = parseSnapshotHandle(args.snapshot).snapshot
     const noun = snapshots.length === 1 ? 'snapshot' : 'snapshots'
     const answer = flags.confirm === short ? short : args.snapshot
     await this.confirmDestructive(`destroy ${noun} ${abbreviate(snapshots)}`, answer, flags)

@@ -4,6 +4,7 @@ import * as assert from 'uvu/assert'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { PretendError } from '../../helpers/pretend-data.ts'
+import { runShoal } from '../../helpers/run-shoal.ts'
 
 const test = suite('recycle bin')
 const named = (name: string) => ({ params: { name } })
@@ -56,6 +57,23 @@ test('a full disk and a policy that is in use point to the bin', async () => {
   const { reasons } = await fixture.api.call('status.show')
   const full = reasons.find(one => /^disk_.*full$/.test(one.code))
   assert.match(full!.next!, 'the recycle bin holds 1 deleted volume')
+})
+
+const snapshot = (name: string) =>
+  fixture.api.call('snapshot.create', {
+    body: { snapshots: [name], keep_ms: null, lock_ms: null, freeze: false },
+  })
+const keepSnapshots = (name: string) =>
+  fixture.api.call('volume.delete', { ...named(name), query: { keep_snapshots: true } })
+
+test('the CLI deletes a kept snapshot, and says what else can be done with one', async () => {
+  await create('db')
+  await snapshot('db@s')
+  const kept = `${(await keepSnapshots('db'))!.name}@s`
+  const run = (...args: string[]) =>
+    runShoal(['snapshot', ...args, '--server', `unix:${fixture.api.socketPath}`])
+  assert.match((await run('send', kept)).stderr, `shoal volume clone ${kept} `)
+  assert.is((await run('delete', kept, '--confirm', 's')).stdout, `deleted ${kept}\n`)
 })
 
 test('a deletion is recorded before it runs', async () => {
