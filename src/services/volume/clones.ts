@@ -1,7 +1,7 @@
 // Implements `shoal volume clone`. The clones appear in one batch with their final size and
 // settings, so that a failure leaves nothing half-made. The API routes call this service.
 
-import { ShoalError } from '../../common/errors.ts'
+import { refuseSmaller } from '../../common/clone-size.ts'
 import { limitsInForce } from '../../common/io-limits.ts'
 import { checkLabels, cloneSourceLabel, type Labels } from '../../common/labels.ts'
 import { checkNewVolumeName, isSnapshotName } from '../../common/names.ts'
@@ -9,7 +9,6 @@ import type { Random } from '../../common/random.ts'
 import type { Caller } from '../../common/roles.ts'
 import { pickSettings } from '../../common/settings/table.ts'
 import { type VolumeSettings, volumeSettings } from '../../common/settings/volume.ts'
-import { formatSize } from '../../common/units.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, VolumeRecord } from '../../data/state.ts'
 import { isEncrypted } from '../../data/state.ts'
@@ -208,12 +207,4 @@ function describeSource(state: ClusterState, name: string) {
 function countAncestors(state: ClusterState, volume: VolumeRecord): number {
   const parent = parentOf(state, volume)
   return parent ? 1 + countAncestors(state, parent.volume) : 0
-}
-
-function refuseSmaller(source: string, size: number, sourceSize: number): void {
-  if (size >= sourceSize) return
-  throw new ShoalError('refused', `a clone of ${source} cannot be smaller than it`, {
-    next: `choose a size of at least ${formatSize(sourceSize)}`,
-    data: { size_min: sourceSize },
-  })
 }

@@ -311,8 +311,11 @@ test('an export that has moved to another peer stays there, also with --prune', 
 })
 
 test('the origin of a new volume is checked before anything changes', async () => {
+  await createVolume(fixture.api, 'base')
+  await takeSnapshot(fixture.api, 'base@s')
   const wrong = {
     'from = "none@s"': 'snapshot none@s does not exist',
+    'from = "base@s"\nsize = "4KiB"': 'cannot be smaller',
     'from = "vm"': 'expected VOLUME@SNAPSHOT',
     'import = "disk.qcow2"': 'expected a URL',
     'import = "https://a.test/b"\nfrom = "vm@s"': 'only one of',

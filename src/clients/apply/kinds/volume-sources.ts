@@ -2,6 +2,7 @@
 // only for its creation, because a volume cannot get another origin.
 import type { Api } from '../../../api/client.ts'
 import { sleep } from '../../../common/clock.ts'
+import { refuseSmaller } from '../../../common/clone-size.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import * as is from '../fields.ts'
 import type { Context, Values } from '../kind.ts'
@@ -17,14 +18,15 @@ export const sourceFields = {
   snapshot: is.writeOnly(is.name('snapshot')),
 }
 
-type Source = Values<typeof sourceFields> & { name: string; block_size?: number }
+type Source = Values<typeof sourceFields> & { name: string; size?: number; block_size?: number }
 
 /** The snapshots that the entries before the present one will create, for each plan. */
 const plannedSnapshots = new WeakMap<Context, Set<string>>()
 
 /**
  * Checks the origin of a new volume, and describes it.
- * @throws ShoalError `usage`; `not_found` if no snapshot of that name exists when the clone is made.
+ * @throws ShoalError `usage`; `refused` for a clone that is too small; `not_found` if no snapshot of
+ *   that name exists when the clone is made.
  */
 export async function checkSource(wanted: Source, context: Context): Promise<string | undefined> {
   const { name, from, import: url, checksum, format, snapshot } = wanted
@@ -44,12 +46,13 @@ export async function checkSource(wanted: Source, context: Context): Promise<str
   if (wanted.block_size !== undefined) throw is.expected('no "block_size" for a clone')
   const input = { params: { name: from }, query: { usage: false } }
   if (!planned.has(from)) {
-    await context.api.call('snapshot.show', input).catch(thrown => {
+    const { size } = await context.api.call('snapshot.show', input).catch(thrown => {
       if (thrown.code !== 'not_found') throw thrown
       throw new ShoalError('not_found', `snapshot ${from} does not exist`, {
         next: 'take it; or import its volume in an earlier entry, with the key "snapshot"',
       })
     })
+    refuseSmaller(from, wanted.size ?? size, size)
   }
   return `${name} is a clone of ${from}`
 }
