@@ -2,6 +2,7 @@
 // settings, so that a failure leaves nothing half-made. The API routes call this service.
 
 import { refuseSmaller } from '../../common/clone-size.ts'
+import { ShoalError } from '../../common/errors.ts'
 import { limitsInForce } from '../../common/io-limits.ts'
 import { checkLabels, cloneSourceLabel, type Labels } from '../../common/labels.ts'
 import { checkNewVolumeName, isSnapshotName } from '../../common/names.ts'
@@ -17,6 +18,7 @@ import { projectLookup, projectPolicyOf } from '../../state/documents/projects.t
 import { newKey } from '../../state/keys.ts'
 import { findSnapshot, findVolume, parentOf } from '../../state/lookups.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
+import { sweepAdvice } from '../cluster/sweeps.ts'
 import type { PresenceOf } from '../cluster/views.ts'
 import {
   acceptSettings,
@@ -32,11 +34,10 @@ import { readIndexUsage, refuseFullIndex } from './snapshots/space.ts'
 import { type VolumeView, volumeViews } from './volume-view.ts'
 import { checkSize, choosePolicy, refuseTaken } from './volumes.ts'
 
-/**
- * The most ancestors that a new clone may have without being flattened at once. The cluster allows
- * two more while that flatten runs.
- */
-const generationsMax = 6
+/** The cluster refuses to clone a volume with this many ancestors (`ANCESTORS_MAX` of the crate `state`). */
+const ancestorsMax = 8
+/** The most ancestors that a new clone may have without being flattened at once. */
+const generationsMax = ancestorsMax - 2
 /**
  * The lifetime of the temporary snapshot from which a volume is cloned, in case the request dies
  * before it deletes that snapshot.
@@ -202,6 +203,21 @@ function describeSource(state: ClusterState, name: string) {
   const owned = findSnapshot(state, name)
   const { id, size_bytes: sizeBytes } = owned.snapshot
   return { volume: owned.volume, owned, key: `snapshot ${id}`, sizeBytes }
+}
+
+/**
+ * Checks that the snapshots of a volume can be cloned once it is deleted. Nothing flattens a deleted volume,
+ * so the snapshots of one at the deepest generation could never be read again.
+ * @throws ShoalError `busy`.
+ */
+export function refuseUnclonable(state: ClusterState, volume: VolumeRecord): void {
+  if (countAncestors(state, volume) < ancestorsMax) return
+  throw new ShoalError('busy', `the snapshots of ${volume.name} cannot be kept until it is flat`, {
+    why: `it is a clone of the ${ancestorsMax}th generation, so they could never be cloned`,
+    next: volume.parent?.is_flattening
+      ? sweepAdvice(state, volume)
+      : `shoal volume flatten ${volume.name} --wait`,
+  })
 }
 
 function countAncestors(state: ClusterState, volume: VolumeRecord): number {

@@ -21,6 +21,7 @@ import { refuseIfAttached } from '../../state/exports/held-elsewhere.ts'
 import { findVolume, recycledNamed, type VolumeInState, volumeWithId } from '../../state/lookups.ts'
 import type { Capacity } from '../cluster/capacity/capacity.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
+import { refuseUnclonable } from './clones.ts'
 import type { DeletedVolumeSchema } from './schemas.ts'
 import { refuseUndeletable } from './snapshots/guards.ts'
 import type { MeasureVolumes } from './usage.ts'
@@ -67,8 +68,8 @@ export class RecycleBin {
    * Moves a volume with its snapshots to the bin, and returns its entry there. Returns null if the
    * deletion was final, because of `purge` or because the retention is 0. With `keepSnapshots`,
    * the snapshots stay usable as `NAME~ID@SNAPSHOT` until they are deleted themselves.
-   * @throws ShoalError `busy` if it or a snapshot is attached or exported; `refused` if it is
-   *   protected or a snapshot is locked.
+   * @throws ShoalError `busy` if it or a snapshot is attached or exported, or like `refuseUnclonable`;
+   *   `refused` if it is protected or a snapshot is locked.
    */
   async delete(
     name: string,
@@ -83,6 +84,7 @@ export class RecycleBin {
       for (const snapshot of snapshotsOf(volume))
         refuseUndeletable(state, { volume, snapshot }, { nowMs, force: false })
       const keeps = keepSnapshots && snapshotsOf(volume).length > 0
+      if (keeps) refuseUnclonable(state, volume)
       const plain = purge ? 'delete_volume' : 'recycle_volume'
       return {
         writes: { type: keeps ? 'recycle_keeping_snapshots' : plain, volume: volume.id },

@@ -76,6 +76,22 @@ test('the CLI deletes a kept snapshot, and says what else can be done with one',
   assert.is((await run('delete', kept, '--confirm', 's')).stdout, `deleted ${kept}\n`)
 })
 
+test('snapshots are not kept beyond their volume while they cannot be cloned', async () => {
+  await create('v0')
+  for (let generation = 0; generation < 8; generation++) {
+    await snapshot(`v${generation}@s`)
+    await keepSnapshots(`v${generation}`)
+    const body = { names: [`v${generation + 1}`], policy: null }
+    await fixture.api.call('volume.clone', { ...named(`v${generation}~${generation + 1}@s`), body })
+  }
+  await snapshot('v8@s')
+  assert.match((await failure(keepSnapshots('v8'), 'busy')).next!, 'flatten-v8')
+  await fixture.mutate(state => {
+    state.volumes.at(-1)!.parent = null
+  })
+  await keepSnapshots('v8')
+})
+
 test('a deletion is recorded before it runs', async () => {
   await create('db')
   await recycle('db')
