@@ -5,6 +5,7 @@ import { formatNbdPaths } from '../../cli/format/nbd.ts'
 import { formatNvmeExport } from '../../cli/format/shares.ts'
 import { isNvmeExport } from '../../cli/nvme-exports.ts'
 import { hasNbdExport } from '../../cli/parse/iscsi-flags.ts'
+import { hasCode } from '../../cli/repeatable.ts'
 
 export default class ExportShow extends ShoalCommand {
   static override summary = 'Show the paths, sessions and reservations of an export'
@@ -26,8 +27,12 @@ export default class ExportShow extends ShoalCommand {
       return this.print(flags.json, shown, () => formatNvmeExport(shown))
     }
     const target = await api.call('iscsi.show', { params: args })
-    const reservations = await api.call('reservation.show', { params: args })
-    const text = () => `${formatTarget(target)}\n\n${formatReservations(reservations)}`
+    // A token with a prefix may not read the reservations.
+    const reservations = await api.call('reservation.show', { params: args }).catch(thrown => {
+      if (!hasCode(thrown, 'denied')) throw thrown
+    })
+    const text = () =>
+      formatTarget(target) + (reservations ? `\n\n${formatReservations(reservations)}` : '')
     this.print(flags.json, { ...target, reservations }, text)
   }
 }
