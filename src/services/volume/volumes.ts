@@ -36,8 +36,9 @@ import { volumeNamed } from '../../data/state-delta.ts'
 import type { Commit, Writes } from '../../data/transaction.ts'
 import { LossRecorder } from '../../state/documents/accepted-loss.ts'
 import { recordRename } from '../../state/documents/former-names.ts'
-import { projectPolicyOf } from '../../state/documents/projects.ts'
+import { projectLookup, projectPolicyOf } from '../../state/documents/projects.ts'
 import { releaseAdvice } from '../../state/exports/held-elsewhere.ts'
+import { targetOf } from '../../state/exports/iscsi.ts'
 import { refuseIfReceiving } from '../../state/exports/transfer-exports.ts'
 import { newKey } from '../../state/keys.ts'
 import { explainLock } from '../../state/locks.ts'
@@ -366,6 +367,14 @@ function refuseInUse(state: ClusterState, volume: VolumeRecord, to: string): voi
     throw new ShoalError('busy', `${name} is attached on ${holder}`, {
       why: `a mount of /dev/shoal/${name} there, for example from /etc/fstab, would fail or find a new volume of that name`,
       next: `unmount it, then on ${holder}: shoal detach ${name}; or, if nothing refers to it by that name: ${forceCommand}`,
+    })
+  }
+  // iSCSI hosts do not use the name, so they would keep their access to the volume of another project.
+  const project = targetOf(state, id) && projectLookup(state)(name)
+  if (project && !to.startsWith(project.prefix)) {
+    throw new ShoalError('busy', `${name} is exported over iSCSI`, {
+      why: `the hosts of project ${project.name} could still read and write it`,
+      next: `log its hosts out, then: shoal export delete ${name}; or, if they should keep their access: ${forceCommand}`,
     })
   }
   const [found] = exportsOfVolume(state, id)

@@ -257,6 +257,21 @@ function create(name: string, labels = {}) {
   return p1.api.call('volume.create', { body })
 }
 
+test("a project's iSCSI export is shown to its operator, and keeps its volume in the project", async () => {
+  const { id } = await create('lab-lun')
+  const name = 'iqn.2020-01.test:lun'
+  await p1.cluster.change([
+    { type: 'set_portal', peer: 2, address: '127.0.0.1:3260' },
+    { type: 'create_target', volume: id, name, peers: [2], access: [] },
+  ])
+  const shown = await asTenant('export show lab-lun')
+  assert.match(shown.stdout, name, shown.stderr)
+  const rename = (from: string, to: string) =>
+    p1.api.call('volume.rename', { params: { name: from }, body: { name: to, force: false } })
+  await failure(rename('lab-lun', 'other-lun'), 'busy')
+  await rename('lab-lun', 'lab-disk')
+})
+
 test("a project's operator deletes its volumes, and finds and restores only those", async () => {
   await create('lab-old')
   await create('lab-docker', { 'docker.name': 'db' })
