@@ -1,7 +1,7 @@
 // Tests the warnings about backups that no failed backup causes, in the control simulator's world.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { job, simulate } from '../../sim/site.ts'
+import { job, type Site, simulate } from '../../sim/site.ts'
 
 const test = suite('warnings about backups')
 const minuteMs = 60_000
@@ -40,6 +40,62 @@ test('a volume that is purged and restored is owed its backups again, unlike a c
       (await site.codes()).filter(code => code.startsWith('protection')),
       [],
     )
+  }))
+
+async function backUp({ stage, cluster, world }: Site): Promise<void> {
+  await stage.require(cluster, 'backup.create', { body: job })
+  await world.settle()
+}
+
+/** Takes two backups, and returns the name of the second, which the bucket then forgets. */
+async function loseNewest(site: Site): Promise<string> {
+  await site.setUp(null)
+  await backUp(site)
+  const earlier = new Set(site.bucket.objects.keys())
+  await backUp(site)
+  const { snapshot } = (await site.list()).at(-1)!
+  for (const key of site.bucket.objects.keys())
+    if (!earlier.has(key)) site.bucket.objects.delete(key)
+  return snapshot
+}
+
+const verify = ({ stage, cluster }: Site) => stage.require(cluster, 'backup.verify', { body: job })
+const warnsOfLoss = async (site: Site) => (await site.codes()).includes('backup_missing')
+
+test('the next backup reports that the newest one is gone, until a verification follows', () =>
+  simulate(async site => {
+    await loseNewest(site)
+    await backUp(site)
+    assert.ok(await warnsOfLoss(site))
+    await verify(site)
+    assert.not(await warnsOfLoss(site))
+  }))
+
+test('a verification reports that the newest backup is gone, until its loss is accepted', () =>
+  simulate(async site => {
+    const snapshot = await loseNewest(site)
+    for (let count = 0; count < 2; count++) {
+      await verify(site)
+      assert.ok(await warnsOfLoss(site))
+    }
+    await site.stage.require(site.cluster, 'backup.delete', { body: { ...job, snapshot } })
+    await verify(site)
+    await backUp(site)
+    assert.not(await warnsOfLoss(site))
+  }))
+
+test('a backup without a schedule is not missed after its deletion, or a move of its target', () =>
+  simulate(async site => {
+    const { stage, cluster } = site
+    await site.setUp(null)
+    await backUp(site)
+    await stage.require(cluster, 'backup.delete', { body: job })
+    await backUp(site)
+    const access = { endpoint: 'http://s3', access_key_id: 'id', secret_access_key: 'secret' }
+    const body = { name: 'vault', url: 's3://vault/new', key: null, replace: true, ...access }
+    await stage.require(cluster, 'backup_target.add', { body })
+    await backUp(site)
+    assert.not(cluster.state.events.some(one => one.message.includes('disappeared')))
   }))
 
 test.run()

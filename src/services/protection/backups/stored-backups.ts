@@ -3,11 +3,8 @@
 
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
-import { isActive } from '../../../data/state.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
 import { findVolume } from '../../../state/lookups.ts'
-import { backupSchedulesIn, scheduleProgress } from '../../../state/schedules/records.ts'
-import { volumeById } from '../../../state/sites.ts'
 import type { SiteContext } from '../jobs/job.ts'
 import type { Archive } from './format/archive.ts'
 import type { Entry } from './format/catalog.ts'
@@ -22,7 +19,6 @@ import {
 } from './format/layout.ts'
 import { DamageLog } from './history/damage.ts'
 import { deletionPlan, refuseExported, refuseInUse, refuseKept } from './history/deletion-guards.ts'
-import { schedulesIn } from './history/expiry.ts'
 import { FindingLog } from './history/findings.ts'
 import { withGroupStates } from './history/groups.ts'
 import {
@@ -32,6 +28,7 @@ import {
   writtenBackups,
 } from './history/history.ts'
 import { ImageClaims } from './history/image-claims.ts'
+import { NewestBackups } from './history/missing.ts'
 import { Owners, refuseOfRenamed } from './history/owners.ts'
 import { knownCatalog, Pins } from './history/pins.ts'
 import {
@@ -53,7 +50,6 @@ import { isoTime, type Retention, rulesOf } from './job-views.ts'
 import type { TestRestores } from './restoring/test-restores.ts'
 import type { Targets } from './targets/targets.ts'
 import type { Verifier, VerifyView } from './verifier.ts'
-import { backupStep } from './writing/backup-task.ts'
 
 /** A backup in a target. The sizes, in bytes, are null if its manifest is damaged. */
 export interface BackupView extends BackupId {
@@ -311,7 +307,8 @@ export class StoredBackups {
     const deleted = all.filter(id => starts.some(one => isFrom(id, one)))
     const plan = deletionPlan(deleted, selector.accept)
     if (!isDryRun) {
-      await this.#replaceNewest(target, deleted)
+      const identities = new Set(deleted.map(one => one.manifest?.identity))
+      await new NewestBackups(cluster, archive).forget(identities)
       for (const start of starts) {
         const isAfterLoss = await log.followsRecordedLoss(start, all)
         await new FormerChains(cluster, archive).deleteFrom(start)
@@ -326,25 +323,6 @@ export class StoredBackups {
       deleted: deleted.map(id => fullName(target, id)),
       owners: [...new Set(deleted.flatMap(one => owners.volumeOf(one)?.name ?? []))],
       plan,
-    }
-  }
-
-  /**
-   * Makes each job with a schedule forget its last backup if that is among the `deleted` ones, so
-   * that it takes another at once.
-   */
-  async #replaceNewest(target: string, deleted: readonly Entry[]): Promise<void> {
-    const { cluster } = this.#context
-    const state = await cluster.state()
-    const identities = new Set(deleted.map(one => one.manifest?.identity ?? ''))
-    for (const job of state.sites.backups) {
-      const isLast = job.target === target && job.base && identities.has(job.base.identity)
-      const isScheduled = isLast && schedulesIn(state)(job).length > 0
-      if (!isScheduled || !isActive(volumeById(state, job.volume))) continue
-      await cluster.change(backupStep(job, { step: 'release' }))
-      // A group is captured again as a whole.
-      for (const { name, group } of backupSchedulesIn(state)(job))
-        if (group) await cluster.change(scheduleProgress.edit(name, () => undefined))
     }
   }
 

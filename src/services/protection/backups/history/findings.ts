@@ -19,6 +19,7 @@ import type { Archive } from '../format/archive.ts'
 import type { ObjectEntry } from '../format/bucket.ts'
 import { type BackupId, fullName } from '../format/layout.ts'
 import type { Reporter } from '../format/objects.ts'
+import { NewestBackups } from './missing.ts'
 import { recheckReuse } from './reused-names.ts'
 
 type Findings = Required<TargetFindings>
@@ -50,7 +51,7 @@ export class FindingLog implements Reporter {
     return this.#add({ ...none, rejected: found }, 'backup_tampered', message)
   }
 
-  missing(backups: readonly BackupId[]): Promise<void> {
+  missing(backups: readonly Pick<BackupId, 'volume' | 'snapshot'>[]): Promise<void> {
     const found = backups.map(({ volume, snapshot }) => ({ volume, snapshot }))
     const message = `the backup ${fullName(this.#target, backups[0]!)} has disappeared`
     return this.#add({ ...none, missing: found }, 'backup_missing', message)
@@ -76,13 +77,21 @@ export class FindingLog implements Reporter {
     }
   }
 
+  /** Records the loss of the last backup of `volume`, which no manifest shows. Returns that backup's name. */
+  async checkNewest(archive: Archive, volume: string): Promise<string | undefined> {
+    const lost = await new NewestBackups(this.#cluster, archive).lost(volume)
+    if (lost) await this.missing([lost])
+    return lost?.snapshot
+  }
+
   /**
-   * Drops the objects that are gone or can be read again, and the backups of `volume` that its
-   * newest manifest does not miss. A periodic verification names no volume, so a loss stays until
+   * Drops the objects that are gone or can be read again, and the backups of `volume` that neither its
+   * newest manifest nor its job misses. A periodic verification names no volume, so a loss stays until
    * the operator has reacted.
    */
   async recheck(archive: Archive, volume: string | null): Promise<void> {
     if (volume !== null) await recheckReuse(this.#cluster, archive, volume)
+    const newest = volume === null ? undefined : await this.checkNewest(archive, volume)
     const known = targetFindings.get(await this.#cluster.state(), this.#target)
     if (!known) return
     const gone = new Set<string>()
@@ -96,6 +105,7 @@ export class FindingLog implements Reporter {
       if (!(await archive.stillWithholds(one))) gone.add(JSON.stringify(one))
     const isMissed = known.missing.some(one => one.volume === volume)
     const lost = new Set((isMissed ? await archive.lost(volume!) : []).map(one => one.snapshot))
+    if (newest) lost.add(newest)
     const isLeft = (one: object) => !gone.has(JSON.stringify(one))
     await this.#update(({ rejected, missing, withheld }) => ({
       rejected: rejected.filter(isLeft),
@@ -119,6 +129,8 @@ export class FindingLog implements Reporter {
     const lost = await archive.lost(volume)
     if (!isDryRun) {
       for (const one of lost) await archive.acceptLoss(one)
+      const newest = new NewestBackups(this.#cluster, archive)
+      await newest.forget(new Set([(await newest.lost(volume))?.identity]))
       await this.recheck(archive, volume)
     }
     return [...new Set([...own, ...lost].map(one => fullName(this.#target, one)))]

@@ -1,29 +1,82 @@
 // Finds out whether a target still has the newest backup that the cluster has written to it. A target lists
 // only what it has, so after an expiry rule or an intruder has removed backups, the rest looks intact.
 import { ShoalError } from '../../../../common/errors.ts'
+import type { ClusterPort } from '../../../../data/cluster-port.ts'
 import { type BackupJobRecord, type ClusterState, isActive } from '../../../../data/state.ts'
+import { backupSchedulesIn, scheduleProgress } from '../../../../state/schedules/records.ts'
 import { reservedVolumes, volumeById } from '../../../../state/sites.ts'
 import type { Archive } from '../format/archive.ts'
 import type { Entry } from '../format/catalog.ts'
 import { fullName } from '../format/layout.ts'
 
 /**
- * Returns the name of the job's last backup if the target lacks it, and otherwise null. `all` are the backups
- * of every volume, listed after `state` was read.
+ * Returns the job's last backup if the target lacks it, and otherwise null. `all` are the backups of every
+ * volume, listed after `state` was read.
  */
-export function missingBackup(
+function missingBackup(
   state: ClusterState,
   { volume, base }: BackupJobRecord,
-  target: string,
   all: readonly Entry[],
-): string | null {
+) {
   if (!base) return null
   const { name } = volumeById(state, volume)
   const namesakes = all.filter(one => one.snapshot === base.name)
   if (namesakes.some(one => one.volume === name)) return null
   // The volume may have been renamed since. The other namesakes belong to its group.
   if (namesakes.some(one => one.manifest?.identity === base.identity)) return null
-  return fullName(target, { volume: name, snapshot: base.name })
+  return { volume: name, snapshot: base.name, identity: base.identity }
+}
+
+/** The last backup that each job has written to one target. */
+export class NewestBackups {
+  readonly #cluster: ClusterPort
+  readonly #archive: Archive
+
+  constructor(cluster: ClusterPort, archive: Archive) {
+    this.#cluster = cluster
+    this.#archive = archive
+  }
+
+  /** Returns the last backup of the volume named `volume` if the target lacks it, and otherwise null. */
+  async lost(volume: string) {
+    const jobIn = (state: ClusterState) =>
+      state.sites.backups.find(
+        one => one.target === this.#archive.name && volumeById(state, one.volume).name === volume,
+      )
+    const state = await this.#cluster.state()
+    const job = jobIn(state)
+    if (!job?.base) return null
+    const named = await this.#archive.manifests.names(`manifests/${volume}/`)
+    if (named.some(one => one.snapshot === job.base!.name)) return null
+    const lost = missingBackup(state, job, await this.#archive.backups(null))
+    if (!lost) return null
+    // A deletion makes the job forget its last backup first, so the job is read again after the listing.
+    await this.#cluster.catchUp()
+    return jobIn(await this.#cluster.state())?.base?.identity === lost.identity ? lost : null
+  }
+
+  /**
+   * Makes each job forget its last backup if that has one of the `identities`. The backup is then not
+   * missed, and a schedule takes another at once.
+   */
+  async forget(identities: ReadonlySet<string | undefined>): Promise<void> {
+    const target = this.#archive.name
+    const state = await this.#cluster.state()
+    for (const job of state.sites.backups) {
+      const { volume, base } = job
+      const isLast = job.target === target && base && identities.has(base.identity)
+      if (!isLast || !isActive(volumeById(state, volume))) continue
+      await this.#cluster.change({
+        type: 'change_backup',
+        volume,
+        target,
+        change: { step: 'release' },
+      })
+      // A group is captured again as a whole.
+      for (const { name, group } of backupSchedulesIn(state)(job))
+        if (group) await this.#cluster.change(scheduleProgress.edit(name, () => undefined))
+    }
+  }
 }
 
 /**
@@ -41,8 +94,8 @@ export async function refuseMissing(
   for (const job of jobs) {
     const volume = volumeById(state, job.volume)
     if (!isActive(volume) || reserved.has(volume.id)) continue
-    const backup = missingBackup(state, job, archive.name, all)
-    if (backup) missing.push({ backup, volume: volume.name })
+    const backup = missingBackup(state, job, all)
+    if (backup) missing.push({ backup: fullName(archive.name, backup), volume: volume.name })
   }
   const [first, ...others] = missing
   if (!first) return

@@ -73,10 +73,10 @@ function replaceLeftBackups(
   // A running backup starts again in the new place by itself.
   const jobs = state.sites.backups
     .filter(job => job.target === target && !job.current && job.base && !names.has(job.base.name))
-    .filter(job => isActive(volumeById(state, job.volume)) && schedulesOf(job).length > 0)
+    .filter(job => isActive(volumeById(state, job.volume)))
   if (jobs.length === 0) return []
   const groups = new Set(jobs.flatMap(schedulesOf).flatMap(one => (one.group ? one.name : [])))
-  const message = `backup target ${target} has moved without its newest backups, so full ones are taken`
+  const message = `backup target ${target} has moved without its newest backups, so the next ones are full`
   return [
     ...jobs.map(
       ({ volume }): Command => ({

@@ -67,9 +67,9 @@ import {
   retentionOf,
   schedulesIn,
 } from '../history/expiry.ts'
+import { FindingLog } from '../history/findings.ts'
 import { formerBackups } from '../history/history.ts'
 import { originOfVolume } from '../history/lineages.ts'
-import { missingBackup } from '../history/missing.ts'
 import { knownCatalog } from '../history/pins.ts'
 import { mayGrow, type RetentionRules } from '../history/retention.ts'
 import { checkReuse } from '../history/reused-names.ts'
@@ -264,7 +264,9 @@ export class BackupWriter {
         changeMember(now, stillQueued(now, backup), { phase: 'uploaded' }),
       )
       await archive.manifests.put(manifest)
-      if (id.sequence === 0) await this.#reportMissing(state, job, archive)
+      // A new chain protects the volume again, but the operator must learn that its history may be gone.
+      if (id.sequence === 0)
+        await new FindingLog(cluster, job.target).checkNewest(archive, id.volume)
     }
     // A target that refuses deletions must still get backups.
     await archive.notes.removeReceipts(id).catch(() => undefined)
@@ -319,25 +321,6 @@ export class BackupWriter {
     await this.#context.cluster.change(state => {
       if (state.sites.backups.every(one => one.current?.identity !== identity)) return []
       return [backupStep(job, { step: 'cancel' }), backupStep(job, { step: 'request', request })]
-    })
-  }
-
-  /**
-   * Reports that the target no longer has a volume's previous backup. The new chain protects the
-   * volume again, but the operator must learn that its history may be gone.
-   */
-  async #reportMissing(state: ClusterState, job: BackupJobRecord, archive: Archive): Promise<void> {
-    const { name } = volumeById(state, job.volume)
-    const isListed = (one: BackupId) => one.snapshot === job.base?.name
-    if (!job.base || (await archive.backups(name)).some(isListed)) return
-    const backup = missingBackup(state, job, archive.name, await archive.backups(null))
-    if (backup === null) return
-    await this.#context.cluster.change({
-      type: 'record_event',
-      severity: 'warn',
-      code: 'backup_missing',
-      subject: `backup target ${archive.name}`,
-      message: `the previous backup ${backup} has disappeared, so a full one was taken`,
     })
   }
 
