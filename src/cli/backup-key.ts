@@ -63,7 +63,10 @@ export async function withBackupKey<T>(
   // The file stays after a failure, because the request may have marked the place with this key.
   return send({ key }).catch(thrown => {
     const { code, message, why, next, data } = toShoalError(thrown)
-    const advice = [next, `the new key was saved, so use ${reuse} from now on`].filter(Boolean)
+    const advice = [
+      next,
+      `the new key in ${path} opens no earlier backup; to try again with it, use ${reuse}`,
+    ].filter(Boolean)
     throw new ShoalError(code, message, { why, next: advice.join('; '), data })
   })
 }

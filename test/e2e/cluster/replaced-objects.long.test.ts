@@ -162,6 +162,7 @@ const lines: Record<string, [string, Replacement, Replacement?]> = {
   'token revoke': ['ada --user', lastingToken, lastingToken],
   'volume recover': ['plain --allow-data-loss', volume('plain'), lostGroup],
   apply: ['FILE', volume('plain')],
+  'backup target add': ['vault file:///other --replace --no-encrypt', target],
   'backup target remove': ['vault', target],
   bench: ['plain --rw randwrite', volume('plain')],
   'mirror delete': ['twin', mirror],

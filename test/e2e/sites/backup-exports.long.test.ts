@@ -149,7 +149,7 @@ test('a read fails after one timeout while the target hangs, and the status has 
 test('a target does not move away from an exported backup', async () => {
   await exportOf('offsite/db')
   await site.store.createBucket('empty')
-  const flags = `--endpoint ${proxy.endpoint} --replace`
+  const flags = `--endpoint ${proxy.endpoint} --replace --confirm offsite`
   const refusal = await site.addTarget('offsite', 'empty', flags).then(String, String)
   assert.match(refusal, 'is exported or mounted')
   await site.run('export delete offsite/db')

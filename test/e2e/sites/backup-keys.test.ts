@@ -1,5 +1,5 @@
 // Tests that a backup target gets a key unless the operator declines one, with one real peer.
-import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -63,6 +63,13 @@ test('the command saves a new key, which age accepts and which opens the backups
   assert.is(readFileSync(key, 'utf8'), saved)
 
   await site.run(`${addCommand('nas')} --replace`, exitCode.usage)
+  const move = `backup target add nas file://${file('other')} --replace`
+  for (const choice of ['--no-encrypt', `--new-key-file ${file('b.key')}`, `--key-file ${key}`])
+    assert.match(await site.run(`${move} ${choice}`, exitCode.usage), '--confirm nas')
+  assert.not(existsSync(file('b.key')))
+  const rekey = `${addCommand('nas')} --replace --new-key-file ${file('b.key')} --confirm nas`
+  assert.match(await site.run(rekey, exitCode.conflict), 'opens no earlier backup')
+  await site.run(`${addCommand('nas')} --replace --key-file ${key}`)
   await site.run('backup target remove nas --confirm nas')
   await site.run(`${addCommand('nas')} --key-file ${key}`)
   await site.run('backup restore nas/db copy --wait')

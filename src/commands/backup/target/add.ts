@@ -6,7 +6,7 @@ import {
   type KeyFlags,
   withBackupKey,
 } from '../../../cli/backup-key.ts'
-import { ShoalCommand } from '../../../cli/base-command.ts'
+import { confirmFlags, ShoalCommand } from '../../../cli/base-command.ts'
 import { bucketBody, bucketFlags } from '../../../cli/bucket-flags.ts'
 import { formatTargetMode } from '../../../cli/format/sites.ts'
 import { createOnce, ifAbsentFlag, named } from '../../../cli/repeatable.ts'
@@ -25,6 +25,8 @@ export default class BackupTargetAdd extends ShoalCommand {
     'The credentials for S3 come from --credentials-file, or else from AWS_ACCESS_KEY_ID and ' +
     'AWS_SECRET_ACCESS_KEY. They and the key are stored in encrypted form, and are never shown. ' +
     'Keep copies outside the cluster: nothing can be restored without the key.\n\n' +
+    'With --replace, the cluster forgets the key that the target had. That needs a confirmation, ' +
+    'unless you give the same address and --key-file.\n\n' +
     'With --replace and no URL, the command only gives a key to a target that has none, or ' +
     'declines that. With a key, the target continues in the folder "encrypted" of its place. The ' +
     'earlier backups stay unencrypted, and remain available as the target NAME-unencrypted.\n\n' +
@@ -46,6 +48,7 @@ export default class BackupTargetAdd extends ShoalCommand {
     ...ifAbsentFlag,
     ...bucketFlags,
     ...backupKeyFlags,
+    ...confirmFlags,
     'immutable-for': Flags.string({
       description: 'protect the backups with object lock for this time, or "none"',
       helpValue: 'DURATION',
@@ -80,12 +83,21 @@ export default class BackupTargetAdd extends ShoalCommand {
       ...(flags['as-of'] !== undefined && { as_of: flags['as-of'] }),
     }
     const api = this.client(flags)
+    const find = () => named(api.call('backup_target.list'), name)
+    const place = { url: url.replace(/\/+$/, ''), endpoint: flags.endpoint?.replace(/\/+$/, '') }
+    const old = flags.replace ? await find() : undefined
+    // In the same place, the daemon accepts only the key that the backups have.
+    const hasMoved = old?.url !== place.url || (old.endpoint ?? undefined) !== place.endpoint
+    const mayLoseKey = flags['key-file'] ? hasMoved : newKeyFile || flags['no-encrypt']
+    if (old?.encrypted && mayLoseKey) {
+      const action = `replace the key of backup target ${name}, without which the backups in ${old.url} cannot be restored`
+      await this.confirmDestructive(action, name, flags)
+    }
     const added = await createOnce(flags, {
       what: `backup target ${name}`,
-      find: () => named(api.call('backup_target.list'), name),
+      find,
       wanted: {
-        url: url.replace(/\/+$/, ''),
-        endpoint: flags.endpoint?.replace(/\/+$/, ''),
+        ...place,
         region: flags.region,
         encrypted: (newKeyFile ?? flags['key-file']) !== undefined,
         lock_ms: body.lock_ms ?? null,
