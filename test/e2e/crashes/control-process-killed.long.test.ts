@@ -4,7 +4,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { Load } from '../../helpers/clients/fio-load.ts'
-import { apiOf, waitUntilServed } from '../../helpers/cluster/api.ts'
+import { apiOf, createVolume, exportAt, waitUntilServed } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { pause, resume } from '../../helpers/faults/pause.ts'
 import { sleep } from '../../helpers/sleep.ts'
@@ -18,17 +18,21 @@ test.after(() => demo.down())
 
 test('I/O continues while the control process is paused or dead, and it reconnects', async () => {
   const { pid, data_pid } = demo.peer('p1')
-  await waitUntilServed(apiOf(demo.peer('p1').server), 'demo', 60_000)
+  const api = apiOf(demo.peer('p1').server)
+  await waitUntilServed(api, 'demo', 60_000)
+  // Only one process can write to a volume.
+  await createVolume(api, 'second', 2 ** 20)
+  const { uri } = await exportAt(api, 'second', { limitMs: 60_000 })
   const before = await served()
   const load = Load.verified(demo.uri, 18)
   const frozen = [pid!, demo.peer('p2').pid!]
   await pause(frozen)
-  await writeAndRead(7)
+  await writeAndRead(uri, 7)
   await sleep(10_000)
-  await writeAndRead(8)
+  await writeAndRead(uri, 8)
   resume(frozen)
   process.kill(pid!, 'SIGKILL')
-  await writeAndRead(9)
+  await writeAndRead(uri, 9)
   await demo.act('start', 'p1')
   assert.is.not(demo.peer('p1').pid, pid)
   assert.is(demo.peer('p1').data_pid, data_pid, 'the data process was not restarted')
@@ -47,10 +51,10 @@ test('a dead data process is restarted, and serves the volume again', async () =
   assert.ok(up.volume?.uri)
 })
 
-/** Connects a new client without a control process, and uses a range beyond that of the load. */
-async function writeAndRead(pattern: number): Promise<void> {
-  const commands = ['write', 'read'].flatMap(op => ['-c', `${op} -P ${pattern} 64M 1M`])
-  await tool('qemu-io', '-f', 'raw', ...commands, demo.uri)
+/** Connects a new client without a control process. */
+async function writeAndRead(uri: string, pattern: number): Promise<void> {
+  const commands = ['write', 'read'].flatMap(op => ['-c', `${op} -P ${pattern} 0 1M`])
+  await tool('qemu-io', '-f', 'raw', ...commands, uri)
 }
 
 interface Served {
