@@ -49,6 +49,10 @@ test("every script of the OpenNebula driver exists in an installation, which has
   assert.equal([dangling, scripts.includes('datastore/shoal/stat')], [[], true])
 })
 
+test('the daemon does not start before its peer directory is mounted', () => {
+  assert.is(/^RequiresMountsFor=(.*)$/m.exec(read('systemd/shoal.service'))?.[1], defaultDir)
+})
+
 test('the unit keeps keys and data out of swap and core dumps', () => {
   for (const setting of [/^MemorySwapMax=0$/m, /^LimitCORE=0$/m])
     assert.match(read('systemd/shoal.service'), setting)
