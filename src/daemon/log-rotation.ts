@@ -1,8 +1,8 @@
 // Rotates the logs in the peer directory. Their writers keep them open for appending, and the data
 // process must never wait for this one. So a log is copied and then truncated, instead of renamed.
 import { appendFileSync, closeSync, ftruncateSync, openSync, readSync } from 'node:fs'
-import { copyFile, rename, rm, stat } from 'node:fs/promises'
-import { basename } from 'node:path'
+import { copyFile, mkdir, rename, rm, stat } from 'node:fs/promises'
+import { basename, dirname } from 'node:path'
 import type { Loops } from '../common/loop.ts'
 
 const checkEveryMs = 5_000
@@ -32,6 +32,8 @@ export function startLogRotation(paths: string[], limits: LogLimits, loops: Loop
  */
 export async function rotateIfLarge(path: string, { bytes, keep }: LogLimits): Promise<void> {
   const found = await stat(path).catch(ignoreMissing)
+  // If the operator has deleted the directory, no data process, share or service could start.
+  if (found === undefined) await mkdir(dirname(path), 0o700).catch(() => undefined)
   if (found === undefined || found.size < bytes) return
   // This comes first, because it makes room on a full file system.
   await rm(`${path}.${keep}`, { force: true })

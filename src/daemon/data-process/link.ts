@@ -86,11 +86,8 @@ export class DataLink implements DataPort {
    * however long it ran.
    */
   #servedMs = 0
-  /**
-   * The last log line of a process that exited, until the next one connects. It is not always the
-   * cause, because a killed process logs nothing.
-   */
-  #lastLogLine: string | undefined
+  /** Why the last process has exited or failed to start, until the next one connects. */
+  #failure: string | undefined
   /** For how long the running process has left the attempts to connect unanswered. */
   #unansweredMs = 0
   #running: Promise<void> | undefined
@@ -118,9 +115,7 @@ export class DataLink implements DataPort {
     if (this.#client) return this.#client.request(method, params)
     return Promise.reject(
       new ShoalError('unavailable', 'the data process is not responding', {
-        why: this.#lastLogLine
-          ? `it exited; the last line of its log is: ${this.#lastLogLine}`
-          : 'it is starting',
+        why: this.#failure ?? 'it is starting',
         next: 'retry in a moment; if the error persists, check log/data.log in the peer directory',
       }),
     )
@@ -189,7 +184,7 @@ export class DataLink implements DataPort {
       const onClose = () => ended.resolve()
       const { client, hello } = await DataClient.connect({ socketPath, clock, onEvent, onClose })
       this.#client = client
-      this.#lastLogLine = undefined
+      this.#failure = undefined
       this.#unansweredMs = 0
       log.info({ pid: hello.pid, version: hello.version }, 'attached to the data process')
       this.#init.onConnect(hello)
@@ -259,8 +254,10 @@ export class DataLink implements DataPort {
     const { process, log, configPath } = this.#init
     if (process.isAlive()) return sleep(retryMs, this.#stopping.signal)
     if (this.#hasStarted) {
-      this.#lastLogLine = process.lastLogLine()
-      log.warn({ last_log_line: this.#lastLogLine }, 'the data process exited')
+      // This is not always the cause, because a killed process logs nothing.
+      const line = process.lastLogLine()
+      if (line) this.#failure = `it exited; the last line of its log is: ${line}`
+      log.warn({ last_log_line: line }, 'the data process exited')
       this.#firstStart.resolve()
     }
     if (this.#servedMs >= healthyRunMs) this.#starts = 0
@@ -275,6 +272,7 @@ export class DataLink implements DataPort {
       log.info('started the data process')
     } catch (thrown) {
       log.error({ err: thrown }, 'failed to start the data process')
+      this.#failure = `it cannot be started: ${(thrown as Error).message}`
       this.#firstStart.resolve()
       await sleep(restartBackoff.maxMs, this.#stopping.signal)
     }

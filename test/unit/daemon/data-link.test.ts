@@ -116,6 +116,18 @@ link('requests fail with the last log line of a data process that exited', async
   await dataLink.stop(1_000)
 })
 
+link('requests fail with the reason for which the data process cannot be started', async () => {
+  const { link: dataLink, runner } = make()
+  runner.start = () => {
+    throw new Error('cannot open its log')
+  }
+  dataLink.start()
+  await dataLink.firstStart
+  const error = await failure(dataLink.request('disk.list', {}), 'unavailable')
+  await dataLink.stop(1_000)
+  assert.is(error.why, 'it cannot be started: cannot open its log')
+})
+
 link('connects to a data process that is already running', async () => {
   const { link: dataLink, runner } = make()
   runner.start()

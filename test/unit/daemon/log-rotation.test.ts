@@ -8,6 +8,7 @@ import {
   readdirSync,
   readFileSync,
   rmSync,
+  statSync,
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -36,6 +37,12 @@ test('a log that is small or absent is left alone', async () => {
   await rotateIfLarge(path, limits)
   await rotateIfLarge(join(dir, 'absent.log'), limits)
   assert.equal(readdirSync(dir), ['data.log'])
+})
+
+test('a log directory that was deleted returns, and stays private', async () => {
+  rmSync(dir, { recursive: true })
+  await rotateIfLarge(path, limits)
+  assert.is(statSync(dir).mode & 0o777, 0o700)
 })
 
 test('the oldest file is dropped, and the writer continues at the start', async () => {
