@@ -361,6 +361,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'nbd-vhost-user.md#nbd-over-the-network',
     'A host can write to a shared volume through the NBD exports of several peers, which date from release 2.0 or earlier. Delete all but one.',
   ],
+  network_down: [
+    'error',
+    'networks.md#choose-the-networks',
+    'I/O waits, because the chosen networks are down between most voters. Repair them, or add `--fallback-networks`.',
+  ],
   network_missing: [
     'warning',
     'networks.md#choose-the-networks',
@@ -404,7 +409,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   path_down: [
     'warning',
     'networks.md#inspect-the-links',
-    'A network path is down, and another one carries its traffic.',
+    'A network path is down, and another one carries its traffic if the choice of networks permits that.',
   ],
   peer_cloned: [
     'error',

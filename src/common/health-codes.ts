@@ -34,6 +34,7 @@ export const impacts: Readonly<Record<string, Impact>> = {
   listen_failed: 'stops_clients',
   mirror_diverged: 'risks_data',
   mount_missing: 'stops_clients',
+  network_down: 'stops_clients',
   not_a_member: 'no_view',
   peer_cloned: 'no_view',
   ranges_lost: 'lost_data',

@@ -1,7 +1,7 @@
 // The API routes for the cluster's choice of networks, and for the paths between its peers.
 
 import { Type } from 'typebox'
-import { pathFaultKinds } from '../../common/path-faults.ts'
+import { measuredFaultKinds } from '../../common/path-faults.ts'
 import { networksOf } from '../../state/documents/networks.ts'
 import { define } from '../route.ts'
 import { Model, Nullable, OrNull } from './schemas.ts'
@@ -28,7 +28,7 @@ const LinkSchema = Model('Link', {
   speed_mbit: Nullable(Type.Integer({ description: 'the speed that the interface reports' })),
   is_fallback: Type.Boolean(),
   state: Type.Enum(['active', 'standby', 'recovering', 'down', 'unknown', 'unused']),
-  fault: Nullable(Type.Enum([...pathFaultKinds])),
+  fault: Nullable(Type.Enum([...measuredFaultKinds])),
   rtt_us: Nullable(Type.Integer()),
   loss_ppm: Type.Integer({ description: 'recently lost segments per million' }),
   sent_bytes: Type.Integer({ description: 'since the data process started' }),

@@ -99,6 +99,23 @@ test('ignores the paths of a peer that is down', () => {
   assert.equal(messagesOf('slow', ['12', '23'], stop), [])
 })
 
+test('names the only chosen network if it is down between running peers', () => {
+  const statusWith = (...pairs: string[]) => {
+    const faultsOf = (from: number) =>
+      pairs.filter(pair => pair[0] === `${from}`).map(pair => faulty(from, Number(pair[1]), 'cut'))
+    const peers = Object.fromEntries([1, 2, 3].map(id => [id, { path_faults: faultsOf(id) }]))
+    return statusOf(state => state.volumes.push(makeVolume(1, 'db')), { peers })
+  }
+  const all = statusWith('12', '21', '13', '31', '23', '32')
+  assert.equal([all.health, all.summary.volumes], ['error', 'Some I/O is blocked or fails.'])
+  assert.match(all.summary.next!, '--fallback-networks')
+  // The leader can still exclude one end.
+  assert.is(statusWith('23', '32').health, 'warn')
+  // The other end has just died or returned.
+  assert.is(statusWith('13', '23').health, 'ok')
+  assert.is(faultyPaths([path(1, 2, { fault: 'down', state: 'unknown' })])[0]!.fault, 'cut')
+})
+
 test('a witness and a fallback network may be slow', () => {
   const makeWitness = (state: ClusterState) => {
     state.peers[2]!.witness = true

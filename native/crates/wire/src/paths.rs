@@ -129,7 +129,7 @@ pub enum Status {
 /// A lasting fault of a direct path, which the operator should repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The path is down, and another direct path works.
+    /// The path is down, and another direct path works or is [excluded](Class::Excluded).
     Down,
     /// The path is down, and only a relay works.
     Relayed,

@@ -37,6 +37,8 @@ const causeCodes = [
   'peer_down',
   'peer_cut_off',
   'peer_excluded',
+  'network_down',
+  'path_down',
   'drive_removed',
   'drive_hung',
   'disk_backing_full',

@@ -27,11 +27,15 @@ interface Port {
 interface Link {
   ends: [Port, Port]
   lossPpm: number
+  /** Whether both ends have reported it. */
+  isMutual?: boolean
 }
 
 const portsShownMax = 4
 
-const texts: Record<FaultyPath['fault'], (where: string, links: Link[]) => Finding> = {
+type Describe = (where: string, links: Link[], state: ClusterState) => Finding
+
+const texts: Record<FaultyPath['fault'], Describe> = {
   down: where => ({
     health: 'warn',
     code: 'path_down',
@@ -56,13 +60,28 @@ const texts: Record<FaultyPath['fault'], (where: string, links: Link[]) => Findi
     message: `${where} carries about 100 Mbit/s or less, a fraction of the other links`,
     next: 'check the cables, and the speed that the ports have negotiated: shoal peer links',
   }),
+  cut: (where, links, state) => ({
+    ...(cutsLeaderOff(state, links)
+      ? { health: 'error', code: 'network_down' }
+      : { health: 'warn', code: 'path_down' }),
+    message: `${where} is down, and replication may use no other network`,
+    next: 'check the cables, the switch, the firewall and the MTU, or permit another network: shoal cluster set --fallback-networks SUBNET',
+    about: links.flatMap(link => link.ends.map(end => `peer ${end.peer}` as const)),
+  }),
+}
+
+/** Returns whether the leader reaches no majority of the voters, and so cannot exclude the others. */
+function cutsLeaderOff({ leader, voters }: ClusterState, links: readonly Link[]): boolean {
+  const pairs = links.map(link => link.ends.map(end => end.peer))
+  const cutOff = pairs.filter(pair => pair.some(id => id === leader)).flat()
+  return 2 * voters.filter(id => id !== leader && cutOff.includes(id)).length >= voters.length
 }
 
 /** Returns one finding for each faulty port, link or network. */
 export function linkFindings(state: ClusterState, faults: PathFaults): Finding[] {
   return pathFaultKinds.flatMap(kind =>
     connectedGroups(linksOf(state, faults, kind)).map(links =>
-      texts[kind](describePlace(state, links), links),
+      texts[kind](describePlace(state, links), links, state),
     ),
   )
 }
@@ -99,11 +118,13 @@ function linksOf(state: ClusterState, faults: PathFaults, kind: FaultyPath['faul
       const ends: Link['ends'] = [portOf(from, path.local), portOf(path.to, path.remote)]
       ends[0].interface = path.interface
       const reverse = links.find(link => ends.every(end => link.ends.includes(end)))
-      if (reverse) reverse.lossPpm = Math.max(reverse.lossPpm, path.loss_ppm)
-      else links.push({ ends, lossPpm: path.loss_ppm })
+      const lossPpm = Math.max(reverse?.lossPpm ?? 0, path.loss_ppm)
+      if (reverse) Object.assign(reverse, { lossPpm, isMutual: true })
+      else links.push({ ends, lossPpm })
     }
   }
-  return links
+  // A peer that has just died or returned looks cut off too, but does not report that itself.
+  return links.filter(link => kind !== 'cut' || link.isMutual)
 }
 
 function connectedGroups(links: readonly Link[]): Link[][] {

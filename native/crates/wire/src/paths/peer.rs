@@ -370,6 +370,13 @@ impl PeerPaths {
     }
 
     fn fault_of(&self, state: &PathState, now_us: u64, fastest_us: u64) -> Option<Fault> {
+        // Excluded paths are not probed, so no comparison is possible. Connections of the consensus
+        // may remain on them, and then keep the peer up although no replica there can be reached.
+        let has_excluded = self.direct().any(|other| other.class == Class::Excluded);
+        if has_excluded && self.is_unreachable() {
+            let is_meant = state.is_direct() && self.status_of(state) == Status::Unknown;
+            return is_meant.then_some(Fault::Down);
+        }
         if let Health::Down { since_us } = state.health {
             if self.status_of(state) != Status::Down || now_us < since_us + FAULT_AFTER_US {
                 return None;

@@ -61,6 +61,21 @@ fn reports_a_dead_standby(seed: u64) -> Verdict {
     require(model.used() == [fallback.clone(), fallback], "a fallback takes over")
 }
 
+fn reports_the_only_chosen_network(seed: u64) -> Verdict {
+    let mut model = Model::new(seed, 2);
+    let replication = vec![Subnet::parse("10.0.1.0/24").unwrap()];
+    model.set_networks(Networks { replication, fallback: Vec::new() });
+    let chosen = address(1, PEER);
+    for path in [chosen.clone(), Path::Relay(PeerId(2)), Path::Relay(PeerId(3))] {
+        model.cut(&path);
+    }
+    model.run(10 * S);
+    require(model.faults() == [(chosen, Fault::Down)], "the only chosen network is reported")?;
+    model.repair();
+    model.run(20 * S);
+    require(model.faults().is_empty(), "the report ends")
+}
+
 fn relays_a_dead_link(seed: u64) -> Verdict {
     let mut model = Model::new(seed, 1 + seed as usize % 2);
     let before = model.used();
@@ -117,9 +132,10 @@ fn converges(seed: u64) -> Verdict {
     Ok(())
 }
 
-const SCENARIOS: [Scenario; 5] = [
+const SCENARIOS: [Scenario; 6] = [
     fails_over_and_returns,
     reports_a_dead_standby,
+    reports_the_only_chosen_network,
     relays_a_dead_link,
     blames_no_path_for_its_peer,
     converges,
