@@ -177,6 +177,11 @@ test('a backup refuses a directory that is not mounted, and continues when it is
     'mount its directory',
   )
   await hasCode(a, 'backup_failed')
+  const again = `backup target add nas file://${directory} --no-encrypt --replace`
+  assert.match(await a.run(again, exitCode.failed), 'check that the directory exists')
+  mkdirSync(directory)
+  assert.match(await a.run(again, exitCode.unreachable), 'probably not mounted')
+  assert.equal(readdirSync(directory), [])
   renameSync(`${directory}.away`, directory)
   await a.run('backup create db --to nas --limit 512KiB')
   await until(

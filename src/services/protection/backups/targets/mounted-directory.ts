@@ -1,5 +1,7 @@
 // Guards a target in a directory against being unmounted while a job uses it. An empty mount point would
 // otherwise read as lost objects, and would take the rest of a backup onto the system disk.
+import { stat } from 'node:fs/promises'
+import { ShoalError } from '../../../../common/errors.ts'
 import { type BackupObject, native, type UploadContent } from '../../../../native.ts'
 import type { Bucket, DirectoryBucket, ObjectEntry } from '../format/bucket.ts'
 import { markerKey, unmarkedError } from '../format/marker.ts'
@@ -48,9 +50,33 @@ export class MountedDirectory implements Bucket {
   }
 
   async #requireMounted(): Promise<void> {
-    if (await this.#directory.get(markerKey, new (native().BackupObject)(null, null))) return
-    // A target that has only lost its marker can still be restored from.
-    if ((await this.#directory.folders('')).includes('manifests')) return
-    throw unmarkedError(this.#name)
+    if (!(await isTarget(this.#directory))) throw unmarkedError(this.#name)
   }
+}
+
+/**
+ * Checks the directory `path` of a target that is added again. It may be blank, as a new drive is, unless it
+ * is on the file system of the root directory or of the peer's `ownDir`.
+ * @throws ShoalError `unavailable`.
+ */
+export async function refuseEmptyMountPoint(
+  directory: DirectoryBucket,
+  path: string,
+  ownDir: string,
+): Promise<void> {
+  if (await isTarget(directory)) return
+  // The write of the marker reports a directory that does not exist.
+  const found = await stat(path).catch(() => undefined)
+  const system = [await stat('/'), await stat(ownDir)]
+  if (system.every(one => one.dev !== found?.dev)) return
+  throw new ShoalError('unavailable', `${path} has no backups, and is on this peer's system disk`, {
+    why: 'the file system of the target is probably not mounted there',
+    next: 'mount it; to begin anew on the system disk, name another directory',
+  })
+}
+
+async function isTarget(directory: DirectoryBucket): Promise<boolean> {
+  if (await directory.get(markerKey, new (native().BackupObject)(null, null))) return true
+  // A target that has only lost its marker can still be restored from.
+  return (await directory.folders('')).includes('manifests')
 }

@@ -2,7 +2,7 @@
 
 import { mkdir } from 'node:fs/promises'
 import { isIP } from 'node:net'
-import { join, normalize } from 'node:path'
+import { dirname, join, normalize } from 'node:path'
 import type { Static } from 'typebox'
 import { type Clock, systemClock } from '../../../../common/clock.ts'
 import { formatInterval } from '../../../../common/duration.ts'
@@ -31,7 +31,7 @@ import type { S3Access, S3Bucket } from '../s3/s3.ts'
 import { CurrentBucket, LockedBucket, PastBucket, pastError } from '../s3/versions.ts'
 import { parseAgeKey } from './age-key.ts'
 import { markDefault, startDefaultVerification } from './default-verification.ts'
-import { MountedDirectory } from './mounted-directory.ts'
+import { MountedDirectory, refuseEmptyMountPoint } from './mounted-directory.ts'
 import type { TargetSchema } from './schemas.ts'
 import { planConsequences } from './target-changes.ts'
 import {
@@ -115,6 +115,11 @@ export class Targets {
     if (replaced) refuseUnfitReplacement(state, replaced, target)
     const bucket = viewOf(await connect(place, own), target, this.#context.clock)
     if (bucket instanceof LockedBucket) await bucket.prove()
+    const isSamePlace = replaced !== undefined && urlOf(replaced.place) === urlOf(place)
+    if (isSamePlace && place.type === 'directory') {
+      const ownDir = dirname(this.#context.socketPath)
+      await refuseEmptyMountPoint(new DirectoryBucket(place.path), place.path, ownDir)
+    }
     const archive = new Archive(name, bucket, keyOf(own))
     await checkContent(archive, wanted)
     const consequences = await planConsequences(state, archive, target)
