@@ -140,6 +140,8 @@ function fromSystemError({ errno, syscall, path, address, message }: SystemError
     return new ShoalError('no_space', what, { next: 'free space on that file system, then retry' })
   if (['EACCES', 'EPERM', 'EROFS'].includes(name))
     return new ShoalError('io', what, { next: 'check its permissions and mount options' })
+  if (['ENOENT', 'ENOTDIR', 'EISDIR'].includes(name))
+    return new ShoalError('io', what, { next: 'check the path' })
   return new ShoalError('io', what)
 }
 

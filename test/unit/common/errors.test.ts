@@ -60,6 +60,7 @@ errors('a failed system call is named with its object, and is not called a bug',
     [error.code, error.message],
     ['io', 'open of /none/file failed: no such file or directory'],
   )
+  assert.is(error.next, 'check the path')
 })
 
 errors.run()
