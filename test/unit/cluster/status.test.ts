@@ -390,6 +390,20 @@ status('an unreachable leader is an error that names the voters', () => {
   assert.match(found.reasons[0]!.message, 'p1, p2, p3')
 })
 
+status('without a quorum, the only chosen network is named before a recovery', () => {
+  const adviceWith = (fallback: string[]) => {
+    const body = JSON.stringify({ replication: ['10.0.1.0/24'], fallback })
+    const cutOff = (state: ClusterState) => {
+      state.reachable = false
+      state.documents.push({ key: 'networks/cluster', version: 1, volume: null, body })
+    }
+    const found = of(cutOff, { presenceOf: id => (id === 1 ? undefined : 'down') })
+    return found.reasons.find(reason => reason.code === 'no_leader')!.next
+  }
+  assert.match(adviceWith([]), /repair the network 10\.0\.1\.0\/24.*cluster recover/)
+  assert.not.match(adviceWith(['192.168.0.0/24']), '10.0.1.0')
+})
+
 status('without a leader, no voter may fail and silent voters count as down', () => {
   const state = threePeers()
   const presenceOf = (id: number) => (id === 1 ? undefined : ('suspect' as const))

@@ -6,6 +6,7 @@ import type { Finding } from '../../../common/finding.ts'
 import { isUpgraded, levelAdvice } from '../../../data/level.ts'
 import type { Address } from '../../../data/state.ts'
 import { type ClusterState, hasMissingDisks, peerName } from '../../../data/state.ts'
+import { networksOf } from '../../../state/documents/networks.ts'
 import { type Liveness, reachAdvice } from '../liveness.ts'
 import { canVote, describeFaultTolerance, votersView, votersWanted } from '../membership/voters.ts'
 import { pairAdvice, tieBreakFindings } from './tie-break-findings.ts'
@@ -158,7 +159,7 @@ function leaderFindings(state: ClusterState, self: number | null, liveness: Live
     pairAdvice(state, self) ?? 'if they are permanently lost: shoal cluster recover --help'
   const next = state.voters.every(isRunning)
     ? 'all voters are running; if they elect no leader within seconds, check their network: shoal peer links'
-    : `${start}; ${otherwise}`
+    : `${start}${chosenNetworkAdvice(state)}; ${otherwise}`
   const silent = names.length > 0 ? `, because it does not reach ${names.join(', ')}` : ''
   const brief = { message: `this peer has no quorum${silent}`, next }
   return [
@@ -170,6 +171,13 @@ function leaderFindings(state: ClusterState, self: number | null, liveness: Live
       brief,
     },
   ]
+}
+
+/** Without a fallback, a dead switch silences voters that run, and that the operator can still reach. */
+function chosenNetworkAdvice(state: ClusterState): string {
+  const { replication, fallback } = networksOf(state)
+  if (replication.length === 0 || fallback.length > 0) return ''
+  return `; if they are running, repair the network ${replication.join(' or ')}, because peers may use no other`
 }
 
 /**
