@@ -1,6 +1,6 @@
 // Rebuilds a lost cluster without a client and through a restart, and lets it adopt the mirror of that
 // cluster.
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -20,6 +20,10 @@ let cluster = ''
 
 const codes = async () => (await fresh.api.call('status.show')).reasons.map(one => one.code)
 const rebuild = () => fresh.api.call('cluster_restore.show')
+const startRebuild = () => {
+  const body = { target: 'nas', cluster, first: ['db'], policy: null, skip_damaged: false }
+  return fresh.api.call('cluster_restore.start', { body: { ...body, take_over: true } })
+}
 const scheduled = async () => (await fresh.api.call('named_schedule.list'))[0]?.only?.toSorted()
 
 before(test, async () => {
@@ -76,22 +80,21 @@ test('a dry run says where a mirror is newer than the backup, or may be', async 
 
 test('a volume that comes first is exported while another is not back', async () => {
   flipBit()
-  const body = { target: 'nas', cluster, first: ['db'], policy: null, skip_damaged: false }
-  await fresh.api.call('cluster_restore.start', { body: { ...body, take_over: true } })
-  await until('the failing restore', async () => (await rebuild()).state === 'stalled')
-  const ids = Object.fromEntries(
-    (await fresh.api.call('volume.list')).map(one => [one.name, one.id]),
-  )
-  assert.ok(ids.db! < ids.archive!, 'otherwise the smaller one would come first')
+  await startRebuild()
+  await until('the failed restore', async () => (await rebuild()).state === 'incomplete')
+  assert.match((await rebuild()).problems.find(one => one.name === 'archive')!.why, 'is damaged')
+  const db = await fresh.api.call('volume.show', { params: { name: 'db' } })
+  assert.is(db.id, 1, 'otherwise the smaller one would come first')
   assert.ok((await fresh.api.call('export.list')).some(one => one.volume === 'db'))
   assert.ok((await codes()).includes('cluster_restore_incomplete'))
-  assert.match(await fresh.run('task list'), /cluster-restore +restore +retrying/)
 })
 
 test('a schedule protects the volumes of its list that are back', async () => {
   assert.equal(await scheduled(), ['db'])
-  const plan = await fresh.run('backup restore nas --cluster --take-over --dry-run')
-  assert.match(plan, /listed +exists: volume archive is not back/)
+  assert.match(
+    (await rebuild()).problems.find(one => one.name === 'listed')!.why,
+    'volume archive is not back',
+  )
 })
 
 test('the advice of the status names the lost cluster', async () => {
@@ -101,8 +104,13 @@ test('the advice of the status names the lost cluster', async () => {
 })
 
 test('the rebuild continues after a restart, without a client', async () => {
-  await fresh.act('kill', 'p1')
   flipBit()
+  renameSync(nas, `${nas}.away`)
+  await startRebuild()
+  await until('the failed attempt', async () => (await rebuild()).error)
+  assert.match(await fresh.run('task list'), /cluster-restore +restore +retrying/)
+  await fresh.act('kill', 'p1')
+  renameSync(`${nas}.away`, nas)
   await fresh.act('start', 'p1')
   await until('the end', async () => (await rebuild()).state === 'incomplete')
   await fresh.assertContent('archive', images.archive)

@@ -145,7 +145,7 @@ test('a change of key that is cancelled does not pass for complete', async () =>
     .catch(() => null)
 })
 
-test('a group is rolled back together, and one command undoes a rollback that has failed', async () => {
+test('a group is rolled back together, and a damaged backup of one volume undoes it for all', async () => {
   await a.run('volume create table --size 4MiB --encrypt')
   await createVolume(a.api, 'log', 4 * MiB)
   const names = ['table', 'log']
@@ -162,8 +162,7 @@ test('a group is rolled back together, and one command undoes a rollback that ha
   const intact = readFileSync(part)
   writeFileSync(part, Buffer.alloc(intact.length))
   const rollback = 'backup restore vault/table --group --rollback --wait'
-  const [, cancel] = /undo it for all: shoal (.*)/.exec(await a.run(rollback, exitCode.failed))!
-  await a.run(cancel!)
+  assert.match(await a.run(rollback, exitCode.failed), '2 of 2 volumes were not restored')
   for (const name of names) await a.assertContent(name, now)
 
   writeFileSync(part, intact)
