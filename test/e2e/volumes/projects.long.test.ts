@@ -61,7 +61,7 @@ test('snapshots and the recycle bin use up a project, whose writes still succeed
   for (const at of [0, 1, 2]) await failure(snapshot('lab-a@t', at), 'no_space')
   await write('lab-a', 4)
   const { stdout } = await demo.shoal('p3', 'df')
-  assert.match(stdout, /^lab +lab- +32MiB +- +12MiB +10MiB +4MiB +4MiB +2\/- +1\/-$/m)
+  assert.match(stdout, /^lab +lab- +32MiB +- +12MiB +10MiB +4MiB +4MiB +0B +2\/- +1\/-$/m)
   assert.match((await demo.shoal('p3', 'status', '--details')).stdout, 'project lab uses 12MiB')
   await api().call('volume.purge', { params: { name: 'lab-b' } })
   await until('room', () => create('lab-c').then(() => true))

@@ -1,5 +1,8 @@
 // Takes snapshots under verified load, kills peers, deletes snapshots out of order, and compares
 // every remaining one byte for byte. Also covers groups, clones and schedules in a real cluster.
+import { once } from 'node:events'
+import { connect, createServer } from 'node:net'
+import { pipeline } from 'node:stream'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { poll } from '../../../src/common/clock.ts'
@@ -28,6 +31,14 @@ async function createVolume(name: string, peer: string): Promise<string> {
   const body = { name, size: 12 * 2 ** 20, policy: null, block_size: 512 } as const
   await at(peer).call('volume.create', { body })
   return (await exportAt(at(peer), name, { limitMs: hangGuardMs })).uri
+}
+
+/** Only one process can write to a volume. Returns a URI whose clients all write through this one. */
+async function relayed(uri: string): Promise<string> {
+  const [socket, own] = [new URL(uri).searchParams.get('socket')!, `${demo.dir}/relay.sock`]
+  const relay = createServer(client => pipeline(client, connect(socket), client, () => undefined))
+  await once(relay.listen(own).unref(), 'listening')
+  return uri.replace(socket, own)
 }
 
 async function exported<T>(peer: string, name: string, use: (uri: string) => Promise<T>) {
@@ -77,7 +88,7 @@ async function takeRound(uri: string, round: number): Promise<void> {
 }
 
 test('snapshots stay unchanged through load, kills and merges', async () => {
-  const uri = await createVolume('db', 'p1')
+  const uri = await relayed(await createVolume('db', 'p1'))
   const load = Load.verified(uri, untilStopped, [
     '--bs=4k',
     `--size=${loadMib}M`,
