@@ -6,6 +6,7 @@
 
 use std::io;
 
+use bytes::Bytes;
 use shoal_store::layout::{CELL_BYTES, LOG_DEVICE_OFFSET, Layout};
 use shoal_store::{Device, DiskIo, Identity, IoKind, Probe, probe};
 
@@ -110,7 +111,7 @@ impl MediumCheck {
 
     /// Samples a write of `length` bytes, which begins with `stored`. A busy log is checked early, before
     /// it overwrites its samples.
-    fn on_written(&mut self, offset: u64, length: usize, stored: &[u8], now_us: u64) {
+    fn on_written(&mut self, offset: u64, length: usize, stored: &Bytes, now_us: u64) {
         if let Some(area) = self.samples.iter_mut().find(|area| area.contains(offset)) {
             area.record(offset, length, stored, now_us);
             if area.is_half_overwritten() {
@@ -262,7 +263,7 @@ mod tests {
             let kind = IoKind::Write { offset, bufs: vec![vec![byte; CELL].into()], durable: true };
             check.on_issued(&DiskIo { id: IoId(1), kind });
             self.cell(offset).fill(byte);
-            check.on_written(offset, CELL, &[byte; CELL], now_us);
+            check.on_written(offset, CELL, &vec![byte; CELL].into(), now_us);
         }
 
         fn check(&mut self, check: &mut MediumCheck) -> Verdict {

@@ -7,8 +7,9 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use shoal_store::layout::{CELL_BYTES, Region};
-use shoal_types::checksum::crc32c;
+use shoal_types::buffer::slice_or_copy;
 
 /// The longest window.
 const WINDOW_US: u64 = 1_000_000;
@@ -19,12 +20,11 @@ const SAMPLES_PER_WINDOW: usize = 2;
 /// While no check runs, the newest window continues instead of exceeding this number of samples.
 const SAMPLES_MAX: usize = 64;
 
-/// The first bytes of a completed write.
-#[derive(Clone, Copy)]
+/// The first cell of a completed write. Nearly every sample is replaced before a check reads it, so it
+/// shares the write's buffer instead of computing a checksum.
 struct Sample {
     offset: u64,
-    bytes: usize,
-    crc: u32,
+    stored: Bytes,
 }
 
 pub(super) struct WriteSamples {
@@ -53,7 +53,7 @@ impl WriteSamples {
     }
 
     /// Records a completed write of `length` bytes at `offset`, which begins with `stored`.
-    pub fn record(&mut self, offset: u64, length: usize, stored: &[u8], now_us: u64) {
+    pub fn record(&mut self, offset: u64, length: usize, stored: &Bytes, now_us: u64) {
         let is_over = now_us >= self.window_ends_us
             || self.window_bytes >= self.area.cells * CELL_BYTES / WINDOWS_PER_AREA;
         if self.in_window == 0 || (is_over && self.samples.len() < SAMPLES_MAX) {
@@ -66,8 +66,8 @@ impl WriteSamples {
         } else {
             self.in_window += 1;
         }
-        let bytes = stored.len().min(CELL_BYTES as usize);
-        self.samples.push(Some(Sample { offset, bytes, crc: crc32c(&stored[..bytes]) }));
+        let stored = slice_or_copy(stored, 0..stored.len().min(CELL_BYTES as usize));
+        self.samples.push(Some(Sample { offset, stored }));
         self.window_bytes += length as u64;
         self.bytes_since_check += length as u64;
     }
@@ -95,12 +95,12 @@ impl WriteSamples {
 
     /// Returns the index and the offset of the next sample to read, from the index `first` on.
     pub fn next_to_check(&self, first: usize) -> Option<(usize, u64)> {
-        (first..self.checked).find_map(|index| Some((index, self.samples[index]?.offset)))
+        (first..self.checked).find_map(|index| Some((index, self.samples[index].as_ref()?.offset)))
     }
 
     /// Returns whether `cell` differs from a sample. The store may have overwritten it during the read.
     pub fn has_changed(&self, index: usize, cell: &[u8]) -> bool {
-        self.samples[index].is_some_and(|sample| crc32c(&cell[..sample.bytes]) != sample.crc)
+        self.samples[index].as_ref().is_some_and(|sample| !cell.starts_with(&sample.stored))
     }
 
     /// Drops the samples that a check has read, except the newest, which a later rollback may remove.
