@@ -89,6 +89,11 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("erasure,liveness,audits,double-faults", 139_059),
     // A trial expected the eviction of a replica that no head was waiting for.
     ("plain,liveness,paths,sites,outages", 13_130_097),
+    // A trial expected a peer without replicas to vote again.
+    (
+        "plain,calm,liveness,paths,batches,aimed-losses,cache,passing-faults,tie-breaker,store-upgrade,restricted,double-faults,lanes,shortcuts,rebuilt-logs",
+        720_011_490,
+    ),
 ];
 
 /// Returns the `fixed` seeds. The full run adds `count` seeds that no other version has tested, and

@@ -197,6 +197,11 @@ impl Simulation {
     /// The winner rotates the authority while the loser is away, whose return must not undo that. The model
     /// of the storage knows only the first credentials, so no claim may follow.
     pub(super) fn try_rotation(&mut self, cx: &mut Context) {
+        // The liveness check may have restarted a PG on one disk. A loser without replicas would not vote
+        // again (rule T7).
+        if cx.committed.records.values().any(|record| record.members.len() < cx.plan.replicas) {
+            return;
+        }
         self.pass(PATH_FAULTS_END_US, cx);
         self.await_open_generation(cx);
         cut_link(cx.plan.halves(), cx);
