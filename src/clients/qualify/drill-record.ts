@@ -13,6 +13,7 @@ export class DrillRecord {
   readonly #beganMs: number
   readonly #startedMs: number
   #writer: NonNullable<Progress['writer']> = { acknowledged: 0, stalls: [], errors: 0 }
+  readonly #uninterrupted: Set<string>
   readonly #perSecond: number[] = []
   readonly #required = new Map<number, number>()
   /**
@@ -36,16 +37,20 @@ export class DrillRecord {
 
   /**
    * Starts the record of one writer. `beganMs` is the time at which the drill began, and
-   * `startedMs` the time at which this writer started.
+   * `startedMs` the time at which this writer started. The records of a drill share `uninterrupted`, in
+   * which they collect the sessions that a disk's own peer has confirmed.
    */
-  constructor(beganMs: number, startedMs: number) {
+  constructor(beganMs: number, startedMs: number, uninterrupted: Set<string>) {
+    this.#uninterrupted = uninterrupted
     this.#beganMs = beganMs
     this.#startedMs = startedMs
     this.#answeredMs = startedMs
   }
 
   /** Adds the answer to a request that was sent at `askedMs`. */
-  add({ boot, writer, undisturbed, was_stopped }: Progress, askedMs: number): void {
+  add(progress: Progress, askedMs: number): void {
+    const { boot, writer, undisturbed, sessions, was_stopped } = progress
+    for (const session of progress.uninterrupted) this.#uninterrupted.add(session)
     this.#answeredMs = askedMs
     this.#boots.add(boot)
     this.#isWriterGone ||= writer === null
@@ -62,7 +67,9 @@ export class DrillRecord {
     this.#undisturbed = new Set(undisturbed.filter(disk => this.#undisturbed?.has(disk) ?? true))
     if (writer && !this.wasStopped) this.#undisturbedWithWriter = this.#undisturbed
     this.confirmed = this.#writer.acknowledged
-    for (const disk of this.#undisturbed) this.#required.set(disk, this.confirmed)
+    // A disk that was reopened may have received writes after its census.
+    for (const disk of this.#undisturbed)
+      if (this.#uninterrupted.has(sessions[disk]!)) this.#required.set(disk, this.confirmed)
   }
 
   /** Returns the number of the last write that `disk` has certainly acknowledged, if it stores it. */
@@ -70,7 +77,7 @@ export class DrillRecord {
     return this.#required.get(disk) ?? 0
   }
 
-  /** Returns whether `disk` has left an in-sync set, or was reopened. */
+  /** Returns whether `disk` has left an in-sync set, or this peer has closed it. */
   hasLost(disk: number): boolean {
     return this.#undisturbed?.has(disk) === false
   }

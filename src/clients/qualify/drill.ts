@@ -119,9 +119,10 @@ export class DrillRun {
       this.#volumes.set(peer, await createScratch(peer, 'drill', policy.name, size))
     const volumes = [...this.#volumes.values()]
     const beganMs = systemClock.monotonicMs()
+    const uninterrupted = new Set<string>()
     for (const [peer, own] of this.#volumes) {
       await peer.api.call('qualify.start_drill', { body: { volumes, own } })
-      this.#records.set(peer, new DrillRecord(beganMs, systemClock.monotonicMs()))
+      this.#records.set(peer, new DrillRecord(beganMs, systemClock.monotonicMs(), uninterrupted))
     }
     const disks = await this.#session.api.call('disk.list')
     const recording = Promise.all(peers.map(peer => this.#record(peer)))

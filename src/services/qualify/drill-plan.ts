@@ -23,11 +23,6 @@ export interface DrillPlan {
   members: number[][]
   /** The volumes of all writers, with the PG index of each extent. */
   volumes: { name: string; id: number; pgs: number[] }[]
-  /**
-   * The result of `sessionOf` for each disk, by its ID, which shows later whether the disk was
-   * reopened.
-   */
-  sessions: Record<number, string>
 }
 
 /** Plans a drill on the scratch volumes `names`, which share a policy. Throws like `findScratchVolume`. */
@@ -44,29 +39,29 @@ export function planDrill(state: ClusterState, names: readonly string[]): DrillP
       id,
       pgs: pgs.map(pg => pg.index),
     })),
-    sessions: Object.fromEntries(state.disks.map(disk => [disk.id, sessionOf(disk)])),
   }
 }
 
-/** Returns a text that changes before a store serves again after it was closed (protocol.md, rule 30). */
+/**
+ * Returns a text that changes before a store serves again after it was closed (protocol.md, rule 30). It
+ * also changes while the store is written (rule 58).
+ */
 export function sessionOf(disk: { store: string; store_session: number }): string {
   return `${disk.store} ${disk.store_session}`
 }
 
 /**
- * Returns the disks that are in sync in all of their PGs, and have not been reopened. If `state` is
- * current, they have acknowledged every write that completed before it was read (rule Q2).
+ * Returns the disks that are in sync in all of their PGs. If `state` is current, they have acknowledged
+ * every write that completed before it was read (rule Q2).
  */
-export function undisturbedDisks(plan: DrillPlan, state: ClusterState): number[] {
+export function disksInSync(plan: DrillPlan, state: ClusterState): ClusterState['disks'] {
   const pgs = state.policies.find(one => one.id === plan.policy)?.pgs ?? []
   // After a split, the plan no longer names the PG of each extent.
   if (pgs.length !== plan.members.length) return []
   const evicted = new Set(
     plan.members.flatMap((disks, index) => disks.filter(id => !pgs[index]!.in_sync.includes(id))),
   )
-  return state.disks
-    .filter(disk => plan.sessions[disk.id] === sessionOf(disk) && !evicted.has(disk.id))
-    .map(disk => disk.id)
+  return state.disks.filter(disk => !evicted.has(disk.id))
 }
 
 /**

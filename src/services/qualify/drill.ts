@@ -16,12 +16,12 @@ import { native } from '../../native.ts'
 import {
   countLost,
   type DrillPlan,
+  disksInSync,
   inSlotOrder,
   planDrill,
   regionBlocks,
   sessionOf,
   type Tally,
-  undisturbedDisks,
 } from './drill-plan.ts'
 import type { DrillProgressSchema, ReplicaCheckSchema, RequiredWritesSchema } from './schemas.ts'
 import { blockBytes, exportOf, type Found, Workload } from './workload.ts'
@@ -110,34 +110,55 @@ export class Drill {
    */
   async progress(): Promise<DrillProgress> {
     const { cluster, clock } = this.#init
-    const { plan, was_stopped = false } = await this.#require()
+    const { plan, disks, was_stopped = false } = await this.#require()
     this.#askedMs = clock.monotonicMs()
-    // The order matters: the state must be newer than the acknowledgements.
+    // The order matters: the state must be newer than the acknowledgements, and older than the check of
+    // this peer's disks.
     const writer = this.#writer?.progress() ?? null
     const current = cluster
       .catchUp()
-      .then(async () => undisturbedDisks(plan, await cluster.state(0)))
+      .then(async () => {
+        const inSync = disksInSync(plan, await cluster.state(0))
+        await this.#noteClosed(disks)
+        return inSync.filter(({ id }) => !disks.includes(id) || this.#hasStayedOpen(id))
+      })
       .catch(() => null)
     const done = new AbortController()
-    const undisturbed = await Promise.race([current, sleep(barrierMs, done.signal)])
+    const found = await Promise.race([current, sleep(barrierMs, done.signal)])
     done.abort()
-    return { boot: currentBoot(), writer, undisturbed: undisturbed ?? null, was_stopped }
+    return {
+      boot: currentBoot(),
+      writer,
+      undisturbed: found ? found.map(one => one.id) : null,
+      sessions: Object.fromEntries((found || []).map(one => [one.id, sessionOf(one)])),
+      uninterrupted: (found || []).filter(one => disks.includes(one.id)).map(sessionOf),
+      was_stopped,
+    }
+  }
+
+  /** Returns whether a disk of this peer has been open ever since this process started the drill. */
+  #hasStayedOpen(disk: number): boolean {
+    return this.#writer !== null && !this.#closed.has(disk)
+  }
+
+  /** Returns those of this peer's `disks` that are open, and notes the others as closed. */
+  async #noteClosed(disks: readonly number[]): Promise<number[]> {
+    const local = await this.#init.cluster.data.request('disk.list', {})
+    const open = local.filter(one => one.state === 'open').map(one => one.disk_id)
+    for (const disk of disks.filter(id => !open.includes(id))) this.#closed.add(disk)
+    return disks.filter(id => open.includes(id))
   }
 
   /** Stops the writer, and compares each disk's census with `required`. Throws like `progress`. */
   async checkReplicas(required: RequiredWrites): Promise<ReplicaCheck[]> {
     const { plan, disks, census } = await this.#require()
     this.#writer?.stop()
-    const state = await this.#init.cluster.state(0)
     return disks.map(disk => {
       const held = census[disk]
       const none = { disk, blocks: 0, lost: 0 }
       if (typeof held === 'string') return { ...none, state: held }
-      if (held === undefined) {
-        const record = state.disks.find(one => one.id === disk)
-        const isSame = record && sessionOf(record) === plan.sessions[disk]
-        return { ...none, state: isSame && !this.#closed.has(disk) ? 'running' : 'missed' }
-      }
+      if (held === undefined)
+        return { ...none, state: this.#hasStayedOpen(disk) ? 'running' : 'missed' }
       const tallies = plan.volumes.map(({ name }, index) => {
         const wanted = required.find(one => one.disk === disk && one.volume === name)
         return countLost(inSlotOrder(held[index]!), wanted?.acknowledged ?? 0)
@@ -183,14 +204,13 @@ export class Drill {
    * every second.
    */
   async watch(): Promise<void> {
-    const { cluster, clock } = this.#init
+    const { clock } = this.#init
     const file = await this.#load()
     if (!file) return
     if (clock.monotonicMs() - this.#askedMs > abandonedMs) return this.end()
-    const local = await cluster.data.request('disk.list', {})
-    for (const disk of file.disks.filter(id => file.census[id] === undefined)) {
-      if (local.find(one => one.disk_id === disk)?.state !== 'open') this.#closed.add(disk)
-      else if (this.#closed.has(disk) && this.#file === file) {
+    const open = await this.#noteClosed(file.disks)
+    for (const disk of open.filter(id => file.census[id] === undefined)) {
+      if (this.#closed.has(disk) && this.#file === file) {
         file.census[disk] = 'missed'
         await this.#save(file)
       }

@@ -77,8 +77,12 @@ export const DrillProgressSchema = Type.Object({
       errors: Type.Integer(),
     }),
   ),
-  /** The disks that have every acknowledged write; null if no leader has confirmed that. */
+  /** The disks that are in sync, without those that this peer has closed; null without a leader. */
   undisturbed: Nullable(Ids),
+  /** The session of each of those, which changes when it is reopened, and every few seconds. */
+  sessions: Type.Record(Type.String(), Type.String()),
+  /** The sessions of this peer's disks that have stayed open since the drill began. */
+  uninterrupted: Type.Array(Type.String()),
   was_stopped: Type.Optional(
     Type.Boolean({ description: 'the daemon that ran the writer has shut down cleanly' }),
   ),

@@ -52,6 +52,12 @@ test('a clean shutdown fails the drill', async () => {
 test('a disk that has lost its last writes is named, although the cluster repairs it', async () => {
   const { id, path } = (await api().call('disk.list')).find(one => one.peer === 'p2')!
   const drill = await startDrill('server', '--target', 'p2')
+  const session = async () => (await api().call('qualify.drill')).sessions[id]
+  const seen = new Set<string>()
+  await until('the next recorded log position', async () => {
+    const now = await session()
+    return now !== undefined && seen.add(now).size > 1
+  })
   const image = join(cluster.dir, 'earlier.img')
   execFileSync('cp', [path, image])
   const acknowledged = async () => (await api().call('qualify.drill')).writer!.acknowledged

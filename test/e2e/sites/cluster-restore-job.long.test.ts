@@ -107,7 +107,7 @@ test('the rebuild continues after a restart, without a client', async () => {
   flipBit()
   renameSync(nas, `${nas}.away`)
   await startRebuild()
-  await until('the failed attempt', async () => (await rebuild()).error)
+  await until('the failed attempt', async () => (await rebuild()).error !== null)
   assert.match(await fresh.run('task list'), /cluster-restore +restore +retrying/)
   await fresh.act('kill', 'p1')
   renameSync(`${nas}.away`, nas)

@@ -183,10 +183,30 @@ test('a block is lost unless it has its last acknowledged write, or a later one'
   assert.equal(countLost([1, undefined, 0, 0], 2), { blocks: 1, lost: 0 })
 })
 
+const allOpen = { sessions: { 1: 'one', 2: 'two' }, uninterrupted: ['one', 'two'] }
+
+test('a new session counts only once its own peer confirms that the disk has stayed open', () => {
+  const confirmed = new Set<string>()
+  const [owner, other] = [new DrillRecord(0, 0, confirmed), new DrillRecord(0, 0, confirmed)]
+  const report = (record: DrillRecord, acknowledged: number, session: string) => {
+    const writer = { acknowledged, stalls: [], errors: 0 }
+    const uninterrupted = record === owner ? [session] : []
+    record.add({ boot: 'a', writer, undisturbed: [1], sessions: { 1: session }, uninterrupted }, 0)
+    return record.requiredOn(1)
+  }
+  assert.equal([report(owner, 1, 'first'), report(other, 10, 'first')], [1, 10])
+  assert.is(report(other, 20, 'announced'), 10)
+  assert.equal([report(owner, 2, 'announced'), report(other, 30, 'announced')], [2, 30])
+  assert.is(report(other, 40, 'reopened'), 30)
+})
+
 test('a disk is held only to the writes that were confirmed before it was disturbed', () => {
-  const record = new DrillRecord(0, 0)
+  const record = new DrillRecord(0, 0, new Set())
   const add = (acknowledged: number, undisturbed: number[] | null) =>
-    record.add({ boot: 'a', writer: { acknowledged, stalls: [], errors: 0 }, undisturbed }, 0)
+    record.add(
+      { ...allOpen, boot: 'a', writer: { acknowledged, stalls: [], errors: 0 }, undisturbed },
+      0,
+    )
   add(10, [1, 2])
   add(20, null)
   add(30, [1])
@@ -221,11 +241,11 @@ test('a harmless event fails the drill', () => {
 })
 
 test('a disk that leaves with its daemon was not pulled', () => {
-  const record = new DrillRecord(0, 0)
+  const record = new DrillRecord(0, 0, new Set())
   const writer = { acknowledged: 1, stalls: [], errors: 0 }
-  record.add({ boot: 'a', writer, undisturbed: [2, 3] }, 0)
-  record.add({ boot: 'a', writer, undisturbed: [3], was_stopped: true }, 0)
-  record.add({ boot: 'a', writer: null, undisturbed: [], was_stopped: true }, 0)
+  record.add({ ...allOpen, boot: 'a', writer, undisturbed: [2, 3] }, 0)
+  record.add({ ...allOpen, boot: 'a', writer, undisturbed: [3], was_stopped: true }, 0)
+  record.add({ ...allOpen, boot: 'a', writer: null, undisturbed: [], was_stopped: true }, 0)
   assert.equal(
     [1, 2, 3].map(disk => record.hasLostWhileRunning(disk)),
     [true, false, false],
