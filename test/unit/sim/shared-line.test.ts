@@ -4,6 +4,7 @@ import * as assert from 'uvu/assert'
 import type { Reply } from '../../../src/api/contract.ts'
 import { idleJob, queueOfJob } from '../../../src/state/backup-queue.ts'
 import { type Site, simulate } from '../../sim/site.ts'
+import { send } from '../../sim/world/api.ts'
 
 const test = suite('backups that share a line')
 const [minuteMs, dayMs, MiB] = [60_000, 86_400_000, 2 ** 20]
@@ -147,9 +148,11 @@ test('the status shows a running task, with its rate and the remaining time', ()
     const periodic = { params: { name: 'vault' }, body: { every_ms: dayMs, limit } }
     await stage.require(cluster, 'backup_target.verify', periodic)
     const seen: Reply<'status.show'>['tasks'] = []
+    // Each peer measures the rate between its own answers, so all requests go to one.
+    const request = { name: 'status.show', input: {}, token: null, limitMs: minuteMs } as const
     for (let round = 0; round < 10; round++) {
       await world.outside.sleep(3_000)
-      seen.push(...(await stage.require(cluster, 'status.show', {})).tasks)
+      seen.push(...(await send(world.outside, cluster.peers[0], request)).tasks)
     }
     const measured = seen.findLast(one => one.id === 'verify-vault' && one.rate !== null)
     assert.ok(measured, JSON.stringify(seen))
