@@ -71,7 +71,7 @@ export async function refuseEmptyMountPoint(
   if (system.every(one => one.dev !== found?.dev)) return
   throw new ShoalError('unavailable', `${path} has no backups, and is on this peer's system disk`, {
     why: 'the file system of the target is probably not mounted there',
-    next: 'mount it; to begin anew on the system disk, name another directory',
+    next: 'mount it; to keep backups on the system disk, name another directory',
   })
 }
 
