@@ -247,6 +247,14 @@ export class Devices {
   }
 
   /**
+   * Updates the links before the reply to a change of a volume, because the caller's next command may
+   * use them. The change is committed, so a failure is left to the next `syncLinks`.
+   */
+  followChange(): Promise<void> {
+    return this.syncLinks().catch(leaveToSync)
+  }
+
+  /**
    * Runs `change` after all earlier ones. Every attach and detach also triggers `syncLinks`, which
    * would otherwise race with it for the same link.
    */

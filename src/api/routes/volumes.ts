@@ -140,7 +140,11 @@ export const volumeRoutes = {
       }),
       reply: VolumeSchema,
     },
-    ({ services, caller, params, body }) => services.volumes.set(params.name, body, caller),
+    async ({ services, caller, params, body }) => {
+      const volume = await services.volumes.set(params.name, body, caller)
+      if (body.activate !== undefined) await services.devices.followChange()
+      return volume
+    },
   ),
   'volume.set_thick': define(
     {
@@ -271,8 +275,11 @@ export const volumeRoutes = {
       }),
       reply: VolumeSchema,
     },
-    ({ services, params, body }) =>
-      services.volumes.rename(params.name, body.name, body.force === true),
+    async ({ services, params, body }) => {
+      const volume = await services.volumes.rename(params.name, body.name, body.force === true)
+      if (body.force) await services.devices.followChange()
+      return volume
+    },
   ),
   'volume.set_policy': define(
     {

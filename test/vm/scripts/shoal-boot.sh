@@ -105,7 +105,7 @@ first_boot() {
 
   step "LVM and file systems"
   post volumes/lvm/settings '{"activate":true}'
-  eventually test ! -e /dev/shoal/.no-activate/lvm
+  check test ! -e /dev/shoal/.no-activate/lvm
   vgcreate -q data /dev/shoal/lvm-part1
   lvcreate -q -n lv -L 16M data
   refused_as_disk /dev/data/lv
