@@ -41,6 +41,8 @@ export function countUsable<Disk>(
   pg: PgMembership<Disk>,
   isAvailable: (disk: Disk) => boolean,
 ): number {
+  // Each description of a volume comes here for every PG, so the usual case allocates nothing.
+  if (!pg.out?.length && !hasShards(pg) && pg.in_sync.every(isAvailable)) return pg.in_sync.length
   const isUsable = (disk: Disk) => isAvailable(disk) && !needsFullRebuild(pg, disk)
   return countPositions(pg, pg.in_sync.filter(isUsable))
 }

@@ -120,6 +120,11 @@ export class ClusterPort {
     return transactionState(this.#ledger) ?? this.#latest(maxAgeMs)
   }
 
+  /** Returns the state that was read last, however old, for facts that stay while this peer is in its cluster. */
+  async lastKnown(): Promise<ClusterState> {
+    return this.#last ?? this.state()
+  }
+
   #latest(maxAgeMs: number): Promise<ClusterState> {
     const cached = this.#cached
     if (cached && this.#clock.monotonicMs() - cached.readAtMs < maxAgeMs)
@@ -221,6 +226,11 @@ export class ClusterPort {
   /** If the data process does not know the changes of `index` alone, the result has later ones too. */
   async #stateAfter(read: ClusterState, index: number): Promise<ClusterState> {
     if (!hasTransactions(read)) return this.#latest(0)
+    if (index === read.index + 1) {
+      // Others fetch this state anyway, and it is usually still that of the commit.
+      const latest = await this.#latest(defaultMaxAgeMs)
+      if (latest.index === index) return latest
+    }
     const found = await this.data.request('state.get', { known: read.tag, at: index })
     if ('unchanged' in found) return read
     return 'changes' in found ? applyDelta(read, found, { keepsBase: true }) : found
