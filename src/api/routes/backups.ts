@@ -279,6 +279,12 @@ export const backupRoutes = {
           }),
         ),
         replace: Flag('replace the target of this name'),
+        forget_key: Type.Optional(
+          Type.Boolean({
+            description:
+              'let the replacement have another key or none, although the earlier backups need the old one',
+          }),
+        ),
       }),
       reply: TargetSchema,
     },

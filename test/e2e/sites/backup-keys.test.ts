@@ -1,8 +1,10 @@
 // Tests that a backup target gets a key unless the operator declines one, with one real peer.
-import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import type { Contract } from '../../../src/api/contract.ts'
+import { newAgeIdentity } from '../../../src/common/age-identity.ts'
 import { exitCode } from '../../../src/common/exit-code.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { before } from '../../helpers/before.ts'
@@ -74,6 +76,29 @@ test('the command saves a new key, which age accepts and which opens the backups
   await site.run(`${addCommand('nas')} --key-file ${key}`)
   await site.run('backup restore nas/db copy --wait')
   await site.assertContent('copy', image)
+})
+
+test('a request moves a target to another key only if it says to forget the old one', async () => {
+  const key = newAgeIdentity()
+  const addAt = (folder: string, fields: object) => {
+    mkdirSync(file(folder), { recursive: true })
+    const body = { name: 'moving', url: `file://${file(folder)}`, replace: true, ...fields }
+    return site.api.call('backup_target.add', {
+      body: body as Contract['backup_target.add']['body'],
+    })
+  }
+  await addAt('first', { key })
+  for (const choice of [{ key: newAgeIdentity() }, { encrypt: false }]) {
+    const refusal = await addAt('second', choice).catch(thrown => thrown)
+    assert.is(refusal.code, 'would_lose_data')
+  }
+  assert.equal(readdirSync(file('second')), [])
+  await addAt('second', { key })
+  await addAt('third', { key: newAgeIdentity(), forget_key: true })
+  const move = `backup target add moving file://${file('first')} --replace --confirm moving`
+  writeFileSync(file('first.key'), key)
+  await site.run(`${move} --key-file ${file('first.key')}`)
+  await site.run('backup target remove moving --confirm moving')
 })
 
 test('the status lists an older target until a key is declined', async () => {

@@ -45,7 +45,8 @@ export const backupTargets = defineKind({
   },
   change: (current, changes, context) => {
     const request = requestOf({ ...current, ...changes }, context)
-    const body = { ...request, ...(changes.encrypt === false && { encrypt: false }), replace: true }
+    const declined = changes.encrypt === false && { encrypt: false }
+    const body = { ...request, ...declined, replace: true, forget_key: true }
     return {
       risk: `replace backup target ${current.name}, with its credentials and its key`,
       run: () => context.api.call('backup_target.add', { body }),

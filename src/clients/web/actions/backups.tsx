@@ -45,6 +45,12 @@ export function addBucket(): Action {
       { name: 'key', label: 'Encryption key', initial: newKey, isOptional: true, hint: keyHint },
       { name: 'no_encrypt', label: 'Do not encrypt the backups', type: 'checkbox' },
       { name: 'replace', label: 'Replace the target of this name', type: 'checkbox' },
+      {
+        name: 'forget_key',
+        label: 'Forget the key of the replaced target',
+        type: 'checkbox',
+        hint: 'Its backups can then be restored only with your own copy of that key.',
+      },
     ],
     command: form =>
       [
@@ -66,6 +72,7 @@ export function addBucket(): Action {
         key: form.isSet('no_encrypt') ? null : form.optional('key', String),
         encrypt: !form.isSet('no_encrypt'),
         replace: form.isSet('replace'),
+        ...(form.isSet('forget_key') && { forget_key: true }),
       }
       const notice = `Added backup target ${(await client.call('backup_target.add', { body })).name}`
       return body.key === newKey ? { notice, secret: newKey } : notice

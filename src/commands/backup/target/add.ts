@@ -89,7 +89,8 @@ export default class BackupTargetAdd extends ShoalCommand {
     // In the same place, the daemon accepts only the key that the backups have.
     const hasMoved = old?.url !== place.url || (old.endpoint ?? undefined) !== place.endpoint
     const mayLoseKey = flags['key-file'] ? hasMoved : newKeyFile || flags['no-encrypt']
-    if (old?.encrypted && mayLoseKey) {
+    const forget_key = Boolean(old?.encrypted && mayLoseKey)
+    if (old && forget_key) {
       const action = `replace the key of backup target ${name}, without which the backups in ${old.url} cannot be restored`
       await this.confirmDestructive(action, name, flags)
     }
@@ -104,7 +105,9 @@ export default class BackupTargetAdd extends ShoalCommand {
       },
       create: () =>
         withBackupKey(flags, { name, url }, key =>
-          api.call('backup_target.add', { body: { ...body, ...key } }),
+          api.call('backup_target.add', {
+            body: { ...body, ...key, ...(forget_key && { forget_key }) },
+          }),
         ),
     })
     if (added.lock_ms && !added.encrypted)

@@ -64,6 +64,8 @@ export interface NewTarget extends KeyChoice {
   access_key_id: string | null
   secret_access_key: string | null
   replace: boolean
+  /** Allows a replacement that discards the key of the earlier backups. */
+  forget_key?: boolean
   /** Whether each voter uses the credentials that its daemon finds, instead of stored ones. */
   peer_credentials?: boolean
   proxy?: string
@@ -78,7 +80,10 @@ export interface NewTarget extends KeyChoice {
 }
 
 /** The address of a bucket or a directory, and the means to reach it. */
-export type NewPlace = Omit<NewTarget, 'name' | keyof KeyChoice | 'replace' | 'lock_ms' | 'as_of'>
+export type NewPlace = Omit<
+  NewTarget,
+  'name' | keyof KeyChoice | 'replace' | 'forget_key' | 'lock_ms' | 'as_of'
+>
 
 /** The target service. */
 export class Targets {
@@ -95,7 +100,8 @@ export class Targets {
   /**
    * Checks the access and the key, marks an unused place as a target, and stores the record. The
    * replaced target, if any, stays under the name `keptAs`.
-   * @throws ShoalError `exists`; `usage`; `refused` for wrong credentials or a wrong key; `not_found`.
+   * @throws ShoalError `exists`; `usage`; `refused` for wrong credentials or a wrong key; `not_found`;
+   *   `would_lose_data` if the replaced target has another key, unless `forget_key` is set.
    */
   async add(wanted: NewTarget, keptAs?: string): Promise<TargetView> {
     const { cluster } = this.#context
@@ -104,19 +110,22 @@ export class Targets {
     const state = await cluster.state()
     const replaced = state.sites.targets.find(one => one.name === name)
     const versioning = parseVersioning(state, place, wanted, replaced)
-    const check = (now: ClusterState) => refuseTakenPlace(now, wanted, place, versioning.as_of_ms)
-    check(state)
+    refuseTakenPlace(state, wanted, place, versioning.as_of_ms)
     const own = {
       s3: credentialsOf(place, wanted),
       key: wanted.key === null ? null : parseAgeKey(wanted.key).toString('hex'),
     }
     checkKeyChoice(wanted, replaced)
+    const check = async (now: ClusterState) => {
+      refuseTakenPlace(now, wanted, place, versioning.as_of_ms)
+      if (!wanted.forget_key) await this.#refuseLosingKey(now, name, place, own.key)
+    }
+    await check(state)
     const target = { name, place, is_encrypted: own.key !== null, sealed: '', ...versioning }
     if (replaced) refuseUnfitReplacement(state, replaced, target)
     const bucket = viewOf(await connect(place, own), target, this.#context.clock)
     if (bucket instanceof LockedBucket) await bucket.prove()
-    const isSamePlace = replaced !== undefined && urlOf(replaced.place) === urlOf(place)
-    if (isSamePlace && place.type === 'directory') {
+    if (replaced && isSamePlace(replaced.place, place) && place.type === 'directory') {
       const ownDir = dirname(this.#context.socketPath)
       await refuseEmptyMountPoint(new DirectoryBucket(place.path), place.path, ownDir)
     }
@@ -130,6 +139,25 @@ export class Targets {
       ])
     await cluster.provided(check, () => this.secrets.store(own, save))
     return targetView(await cluster.state(), target)
+  }
+
+  /** Refuses to move the target `name` to `place` with another key. In its own place, only its key fits. */
+  async #refuseLosingKey(
+    state: ClusterState,
+    name: string,
+    place: BackupPlace,
+    key: string | null,
+  ): Promise<void> {
+    const old = state.sites.targets.find(one => one.name === name)
+    if (!old?.is_encrypted || isSamePlace(old.place, place)) return
+    // If this peer cannot open the secrets, another one may still have them.
+    const stored = await this.secrets.open(state, old).catch(() => null)
+    if (stored?.key === key) return
+    throw new ShoalError('would_lose_data', `backup target ${name} would lose its key`, {
+      why: `the backups in ${urlOf(old.place)} cannot be restored without it`,
+      next: 'use the same key or another name; or make sure that you have a copy, and choose to forget the key',
+      data: { invalid_field: 'forget_key' },
+    })
   }
 
   /**
@@ -272,6 +300,10 @@ function accessOf(place: BackupPlace, s3: S3Access | null): Omit<NewPlace, 'url'
   }
 }
 
+function isSamePlace(a: BackupPlace, b: BackupPlace): boolean {
+  return urlOf(a) === urlOf(b) && endpointOf(a) === endpointOf(b)
+}
+
 /** Refuses a name or a place that another target has, and the loss of a key. */
 function refuseTakenPlace(
   state: ClusterState,
@@ -288,11 +320,7 @@ function refuseTakenPlace(
     })
   }
   const twin = targets.find(
-    one =>
-      one.name !== name &&
-      (one.as_of_ms ?? null) === asOfMs &&
-      urlOf(one.place) === urlOf(place) &&
-      endpointOf(one.place) === endpointOf(place),
+    one => one.name !== name && (one.as_of_ms ?? null) === asOfMs && isSamePlace(one.place, place),
   )
   if (twin)
     throw new ShoalError('exists', `${wanted.url} is backup target ${twin.name}`, {
