@@ -119,6 +119,7 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'device.detach': ({ params }) => [params.volume],
   'export.create': inBody,
   'export.delete_of_volume': inPath,
+  'nbd.show': inPath,
   'iscsi.create': request => [...inBody(request), ...admittedHosts(request)],
   'iscsi.show': inPath,
   'iscsi.set': request => [

@@ -60,23 +60,25 @@ export default class VolumeDelete extends ShoalCommand {
  * Describes the deletion of a volume for the confirmation, in words that follow "This will".
  * `snapshots` are those that are deleted with the volume.
  */
-function describeDeletion(name: string, snapshots: string[], retentionMs: number): string {
+function describeDeletion(name: string, snapshots: string[], retentionMs: number | null): string {
   const noun = snapshots.length === 1 ? 'snapshot' : 'snapshots'
   const also = snapshots.length > 0 ? ` and its ${noun} (${abbreviate(snapshots, 10)})` : ''
+  if (retentionMs === null)
+    return `delete volume ${name}${also}, into the recycle bin if the cluster keeps one`
   if (retentionMs === 0) return `permanently destroy volume ${name}${also}`
   const retention = formatInterval(retentionMs)
   return `move volume ${name}${also} to the recycle bin, and destroy the data after ${retention}`
 }
 
 /**
- * Returns how long deleted volumes stay in the recycle bin. Returns 0 for a token with a prefix,
+ * Returns how long deleted volumes stay in the recycle bin. Returns null for a token with a prefix,
  * which may not read the settings of the cluster.
  */
-async function readRetentionMs(api: ApiClient): Promise<number> {
+async function readRetentionMs(api: ApiClient): Promise<number | null> {
   try {
     return (await api.call('cluster.show')).volume_retention_ms
   } catch (thrown) {
-    if (hasCode(thrown, 'denied')) return 0
+    if (hasCode(thrown, 'denied')) return null
     throw thrown
   }
 }

@@ -84,6 +84,7 @@ const named: Record<string, (v: string) => { query?: string; body?: object; path
   'export.create': volume => [{ body: { volume, kind: 'nbd' } }],
   'export.move': v => [{ body: { from: 'p2', volumes: ['lab-x', v], dry_run: true } }],
   'export.delete_of_volume': path => [{ path }],
+  'nbd.show': path => [{ path }],
   'iscsi.show': path => [{ path }],
   'iscsi.create': v => [
     { body: { volume: v } },
