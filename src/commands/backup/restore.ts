@@ -6,6 +6,7 @@ import type { ConfirmValues } from '../../cli/confirm.ts'
 import { followJob } from '../../cli/follow-job.ts'
 import { formatRebuild } from '../../cli/format/cluster-restore.ts'
 import { formatRanges } from '../../cli/format/sites.ts'
+import { abbreviate } from '../../cli/format/snapshots.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { parsePastTime } from '../../cli/parse/past-time.ts'
 import { markSuffix, parseBackupName, suffixFlag } from '../../cli/parse/site-flags.ts'
@@ -207,6 +208,17 @@ export default class BackupRestore extends ShoalCommand {
       : new ClusterRestoreJob(api).run(body, flags.json ? null : `restore of ${target}`))
     for (const warning of report.warnings) this.note(`warning: ${warning}`)
     for (const { warning } of report.volumes) if (warning) this.note(`warning: ${warning}`)
+    const present = new Set(restore.saved.present.map(one => one.name))
+    const kept = report.volumes.filter(one => one.state === 'restored' && present.has(one.volume))
+    if (kept.length > 0) {
+      const names = abbreviate(
+        kept.map(one => one.volume),
+        10,
+      )
+      this.note(
+        `these volumes exist already, and keep their present content: ${names}; to return one to its backup: shoal backup restore ${target}/NAME NAME --rollback`,
+      )
+    }
     this.print(flags.json, report, () => formatRebuild(report))
     if (isDryRun) return this.note('dry run: nothing was changed')
     if (report.objects.some(one => one.state === 'skipped'))

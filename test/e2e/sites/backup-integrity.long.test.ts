@@ -1,5 +1,6 @@
 // Checks in a real cluster of one peer that backups restore what they claim: across corrections of the
 // time, with damaged objects, without the target's marker, and beside a file server that hangs.
+import { randomBytes } from 'node:crypto'
 import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { suite } from 'uvu'
@@ -393,6 +394,22 @@ test('a backup is restored into its volume as a snapshot or a rollback, and a fa
   await site.assertContent('live', old)
   await site.assertContent(saved!, now)
   await site.api.call('backup.verify', { body: source })
+})
+
+test('a backup that someone else deletes during its restore is not called damaged', async () => {
+  await addTarget('shared')
+  await createVolume(site.api, 'pruned', 32 * MiB)
+  await site.write('pruned', Buffer.alloc(32 * MiB), 0, randomBytes(32 * MiB))
+  const snapshot = await site.backUp('pruned', 'shared')
+  const source = { target: 'shared', volume: 'pruned', snapshot }
+  const body = { ...source, name: 'late', policy: null, skip_damaged: false }
+  const { task } = await site.api.call('backup.restore', { body })
+  for (const folder of ['manifests', 'data'])
+    rmSync(join(site.dir, 'shared', folder, 'pruned'), { recursive: true })
+  const { error } = await outcomeOf(site.api, task!)
+  assert.match(error!.message, 'has been deleted during its restore')
+  await site.run('volume delete pruned --purge --confirm pruned')
+  await site.run('backup target remove shared')
 })
 
 test('a restore that cannot fit is refused before it fills the pool', async () => {

@@ -99,6 +99,8 @@ test('no schedule starts before its volumes are back, and an empty volume does n
 test('repeating the command completes the cluster', async () => {
   await fresh.run('backup restore nas --cluster --take-over')
   assert.equal(await namesIn(fresh), ['data', 'solo', 'wal'])
+  const plan = await fresh.run('backup restore nas --cluster --take-over --dry-run')
+  assert.match(plan, /keep their present content: .*solo/)
   assert.match(
     await fresh.run('schedule list'),
     /shop +group backups to nas .*\nsolo@1d +snapshots/,

@@ -34,7 +34,7 @@ import {
 } from '../../jobs/job.ts'
 import type { Placement } from '../../jobs/queues.ts'
 import { type Archive, type Chain, linksOf } from '../format/archive.ts'
-import { type BackupId, fullName } from '../format/layout.ts'
+import { type BackupId, fullName, manifestPrefix } from '../format/layout.ts'
 import { boundsOf, clip, type Range } from '../format/ranges.ts'
 import { DamageLog } from '../history/damage.ts'
 import { inheritLineage } from '../history/lineages.ts'
@@ -62,6 +62,14 @@ export function damagedError(name: string, why: string, first = ''): ShoalError 
   return new ShoalError('would_lose_data', `backup ${name} is damaged`, {
     why,
     next: `${first}restore another backup, or what is left of this one: shoal backup restore ${name} NEW --skip-damaged`,
+  })
+}
+
+function vanishedError(source: RestoreJobRecord['source']): ShoalError {
+  const name = fullName(source.target, source)
+  return new ShoalError('not_found', `backup ${name} has been deleted during its restore`, {
+    why: 'another cluster or program also changes this target',
+    next: `restore another backup: shoal backup list ${source.target}/${source.volume}`,
   })
 }
 
@@ -190,9 +198,15 @@ export class Restorer {
   }
 
   /** Undoes the restore of a damaged backup. One without a task could not say why, and so keeps trying. */
-  async #fail(job: RestoreJobRecord, error: ShoalError): Promise<void> {
+  async #fail(job: RestoreJobRecord, damage: ShoalError): Promise<void> {
+    const { source } = job
     // In a directory that has been unmounted, every object seems to be missing.
-    await this.#targets.open(job.source.target)
+    const archive = await this.#targets.open(source.target)
+    // A deletion begins with the manifest.
+    const left = await archive.manifests.names(manifestPrefix(source))
+    const error = left.some(one => one.snapshot === source.snapshot)
+      ? damage
+      : vanishedError(source)
     await this.#context.cluster.change(state => {
       // The volume may have another restore by now.
       const now = state.sites.restores.find(one => one.volume === job.volume)
