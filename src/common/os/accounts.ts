@@ -1,6 +1,6 @@
 // Looks up the machine's users and groups through NSS, and gives sockets to a group.
 import { execFile } from 'node:child_process'
-import { chmodSync, chownSync, readFileSync } from 'node:fs'
+import { chmodSync, chownSync, readFileSync, statSync } from 'node:fs'
 import { promisify } from 'node:util'
 
 const run = promisify(execFile)
@@ -48,7 +48,12 @@ export async function usersInGroup(name: string): Promise<number[]> {
  */
 export function setAccess(path: string, group: number | undefined): void {
   const isShared = group !== undefined && tryChangeGroup(path, group)
-  chmodSync(path, isShared ? 0o660 : 0o600)
+  setMode(path, isShared ? 0o660 : 0o600)
+}
+
+/** Sets the permissions of a file, unless it has them. On a hung disk, any write would stop the process. */
+export function setMode(path: string, mode: number): void {
+  if ((statSync(path).mode & 0o7777) !== mode) chmodSync(path, mode)
 }
 
 /**
@@ -56,6 +61,7 @@ export function setAccess(path: string, group: number | undefined): void {
  * does not belong to.
  */
 function tryChangeGroup(path: string, group: number): boolean {
+  if (statSync(path).gid === group) return true
   try {
     chownSync(path, sameUser, group)
     return true

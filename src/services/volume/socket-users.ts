@@ -1,13 +1,13 @@
 // Decides which local user may open the socket of an export, besides the administrators. The choice is made
 // when the export is created, and kept in the peer directory, because user IDs are local. `Exports` and the
 // exports of backups call it.
-import { chmodSync, chownSync, readFileSync } from 'node:fs'
+import { chownSync, readFileSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { coalesce } from '../../common/coalesce.ts'
 import type { Config } from '../../common/config.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { MachineFinding } from '../../common/machine-finding.ts'
-import { findGroup, findUser, setAccess, usersInGroup } from '../../common/os/accounts.ts'
+import { findGroup, findUser, setAccess, setMode, usersInGroup } from '../../common/os/accounts.ts'
 import { replaceFile } from '../../common/os/replace-file.ts'
 
 /** A user ID; null for the administrators alone; or the whole export group, as release 2.0 had it. */
@@ -103,15 +103,17 @@ export class SocketUsers {
     return this.#grants
   }
 
+  /** It runs after every change of the cluster, and writes only what differs, as `setMode` explains. */
   async #apply(path: string, grant: Grant): Promise<void> {
     this.#groups ??= Promise.all([this.#groupName, this.#apiGroupName].map(findGroup))
     const [exportGroup, apiGroup] = await this.#groups
     // The directory is created for the daemon's user only.
-    chmodSync(dirname(path), 0o711)
+    setMode(dirname(path), 0o711)
     const self = process.getuid!()
     // Only root can give a file to another user. Any other daemon reaches its default user by the group.
     const usesGroup = grant === 'group' || (self !== 0 && grant !== null && grant !== self)
-    if (self === 0) chownSync(path, typeof grant === 'number' ? grant : self, -1)
+    const owner = typeof grant === 'number' ? grant : self
+    if (self === 0 && statSync(path).uid !== owner) chownSync(path, owner, -1)
     setAccess(path, usesGroup ? (exportGroup ?? apiGroup) : apiGroup)
   }
 }
