@@ -9,6 +9,7 @@ import fastify, {
   type FastifySchemaValidationError,
 } from 'fastify'
 import { ShoalError, toProblem, toShoalError } from '../common/errors.ts'
+import { answerUnparsable } from '../common/unparsable-requests.ts'
 import { auditRefusal } from './access/audit.ts'
 import { forwardRequests } from './access/forward.ts'
 import { guardRoutes } from './access/guard.ts'
@@ -46,6 +47,7 @@ export async function createServer(
     // Request logging would account for most of an idle peer's work.
     logController: new fastify.LogController({ disableRequestLogging: true }),
     forceCloseConnections: true,
+    clientErrorHandler: answerUnparsable,
     frameworkErrors: (error, _request, reply) => void sendProblem(reply, fromFastify(error)),
     ...(log ? { loggerInstance: log } : {}),
   })

@@ -6,6 +6,7 @@ import { createServer, type Server } from 'node:https'
 import type { Socket } from 'node:net'
 import { createSecureContext, type SecureContext } from 'node:tls'
 import type { HostPort } from '../../common/host-port.ts'
+import { answerUnparsable } from '../../common/unparsable-requests.ts'
 
 /** A certificate chain and its private key, in PEM format. */
 export interface Credentials {
@@ -61,6 +62,7 @@ export class TlsListener {
     this.#server.on('connection', socket =>
       this.#admit(socket as Socket, limits.connectionsPerAddress),
     )
+    this.#server.on('clientError', answerUnparsable)
     // An error of accept(2), such as a lack of descriptors, must not end the process.
     this.#server.on('error', () => undefined)
   }

@@ -123,10 +123,11 @@ test('malformed and oversized requests get a problem description', async () => {
     await p1.send('POST /v1/volumes', headers, '{"name":'),
     await p1.send('GET /v1/volumes/%zz', headers),
     await p1.send('POST /v1/volumes', oversized, '{'),
+    await p1.send(`GET /v1/volumes?label=${'a'.repeat(2 ** 17)}`, headers),
   ]
   assert.equal(
     responses.map(({ status, body }) => `${status} ${JSON.parse(body).code}`),
-    ['400 bad_request', '400 bad_request', '413 too_large'],
+    ['400 bad_request', '400 bad_request', '413 too_large', '413 too_large'],
   )
 })
 
