@@ -113,19 +113,16 @@ export class ClusterPort {
    * Returns the cluster state. Concurrent callers share one request. Within a transaction, it returns
    * the state that the transaction reads.
    *
-   * @param maxAgeMs Maximum age of a cached state that is still acceptable.
+   * @param maxAgeMs Maximum age of a cached state that is still acceptable. Infinity also accepts one that
+   *   is known to be outdated, for facts that hold while this peer is in its cluster.
    * @throws ShoalError `unavailable` if the data process is down or this peer is in no cluster.
    */
   state(maxAgeMs: number = defaultMaxAgeMs): Promise<ClusterState> {
     return transactionState(this.#ledger) ?? this.#latest(maxAgeMs)
   }
 
-  /** Returns the state that was read last, however old, for facts that stay while this peer is in its cluster. */
-  async lastKnown(): Promise<ClusterState> {
-    return this.#last ?? this.state()
-  }
-
   #latest(maxAgeMs: number): Promise<ClusterState> {
+    if (maxAgeMs === Infinity && this.#last) return Promise.resolve(this.#last)
     const cached = this.#cached
     if (cached && this.#clock.monotonicMs() - cached.readAtMs < maxAgeMs)
       return Promise.resolve(cached.state)

@@ -211,7 +211,7 @@ function requireCluster(peer: PeerState): void {
 
 async function isRestrictedClient({ cluster, peer }: ServicesInit): Promise<boolean> {
   if (!peer.isConnected || peer.peerId === null) return false
-  return cluster.lastKnown().then(
+  return cluster.state(Infinity).then(
     state => isRestricted(state, peer.peerId),
     () => false,
   )
