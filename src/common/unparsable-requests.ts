@@ -1,6 +1,7 @@
 // Answers the HTTP requests that never reach a route, because Node's parser refuses them.
 import { maxHeaderSize, STATUS_CODES } from 'node:http'
 import type { Duplex } from 'node:stream'
+import { systemClock } from './clock.ts'
 import { ShoalError, toProblem } from './errors.ts'
 
 /** The client may still be sending. Closing at once would reset the connection, and discard the answer. */
@@ -23,5 +24,5 @@ export function answerUnparsable({ code }: NodeJS.ErrnoException, socket: Duplex
     'connection: close',
   ]
   socket.end([...head, '', body].join('\r\n'))
-  setTimeout(() => socket.destroy(), lingerMs).unref()
+  systemClock.after(lingerMs, () => socket.destroy())
 }
