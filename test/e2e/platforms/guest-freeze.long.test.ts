@@ -166,7 +166,12 @@ test('the guest is thawed after both the daemon and its guard were killed', asyn
   for (const pid of [daemon, guard]) process.kill(pid, 'SIGKILL')
   await command
   resume()
-  await until('the freeze', () => agent.isFrozen())
+  // The agent answers once its freeze has ended, which `isFrozen` would disturb.
+  await until('the freeze', async () => {
+    const { why } = await failure(whileGuestsFrozen([guest], signal, unreachable), 'conflict')
+    return why === 'another program has frozen it'
+  })
+  assert.ok(await agent.isFrozen())
   await site.act('start', host)
   await untilThawed()
   await site.run(`snapshot create system@after --freeze --peer ${host}`)

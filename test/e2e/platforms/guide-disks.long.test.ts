@@ -135,6 +135,7 @@ test('a guest boots from every definition', async () => {
     const line = command
       .replace(/qemu-system-x86_64 (\.\.\.|.* -nographic)/, headless)
       .replace('host=10.0.0.1,port=10809', `host=${host},port=${port}`)
+      .replace('vm0.sock', 'tutorial.sock')
     await onHost(line.replace(/img~17|vm0~1/, volume))
   }
   await allKeepWriting([...guests.keys()])
