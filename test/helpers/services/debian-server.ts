@@ -13,7 +13,7 @@ import type { TestServer } from './two-servers.ts'
 
 const packages = [
   ...['systemd', 'systemd-sysv', 'dbus', 'procps', 'curl', 'e2fsprogs', 'fuse3', 'libnbd-bin'],
-  ...['iproute2', 'iputils-arping', 'ndisc6', 'libndp-tools'],
+  ...['iproute2', 'iputils-arping', 'ndisc6', 'libndp-tools', 'libatomic1'],
   ...['postgresql', 'mariadb-server', 'docker.io', 'docker-compose', 'lxc', 'busybox-static'],
 ].join()
 const tree = join(packageRoot, '.cache/debian', `server-${hash('sha256', packages).slice(0, 16)}`)

@@ -18,7 +18,7 @@ function withOtherNames(state: ClusterState): ClusterState {
   const copy = structuredClone(state)
   for (const one of [...copy.volumes, ...copy.policies, ...copy.peers, ...copy.sites.mirrors])
     one.name = `other-${one.name}`
-  return { ...copy, tag: `${copy.tag}+` }
+  return { ...copy, index: copy.index + 1, tag: `${copy.tag}+` }
 }
 
 /**
