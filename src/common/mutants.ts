@@ -11,6 +11,7 @@ export const mutants = {
   NewestByTime: 'a restore chooses the backup with the latest time',
   ChainExpiresWithFull: 'a chain is deleted when its full backup expires',
   PinIgnored: 'retention deletes pinned backups',
+  ManifestWrittenTwice: 'two voters that upload one backup both write its manifest',
   LocksNotExtended: 'a backup builds on objects whose locks end',
   BaseUnchecked: 'a backup builds on a chain that has lost an object',
   BackupFailureUnreported: 'the status omits backups that fail or are late',

@@ -28,6 +28,7 @@ export const recordedSeeds: Record<Mutant, Recorded> = {
   NewestByTime: row(13, 'backups,clocks', 3, 'order'),
   ChainExpiresWithFull: row(11, 'backups', 6, 'retention'),
   PinIgnored: row(5, 'backups', 7, 'retention'),
+  ManifestWrittenTwice: row(83100190, 'all', 12, 'advice'),
   LocksNotExtended: row(6, 'backups', 4, 'backup-unlocked'),
   BaseUnchecked: row(5, 'backups,hostile', 3, 'base-damaged'),
   BackupFailureUnreported: row(78, 'backups,faults', 4, 'backup-owed'),

@@ -31,6 +31,7 @@ test('the seeds that have found faults in backups and mirrors pass', async () =>
     [9430585, { with: ['all'], rounds: 12 }],
     [9445114, { with: ['all'], rounds: 12 }],
     [9441972, { with: ['all'], rounds: 12 }],
+    [83100190, { with: ['all'], rounds: 12 }],
   ] as const)
     assert.equal((await runSeed(seed, options)).violation, null, commandLine(seed, options))
 })

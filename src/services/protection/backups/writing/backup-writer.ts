@@ -260,9 +260,7 @@ export class BackupWriter {
       const manifest = { ...manifestOf(state, job, backup, planned, stored), previous }
       if (await new Consistency(cluster).confirmed(volume.id, to.id)) manifest.frozen = true
       attempt.signal.throwIfAborted()
-      await cluster.change(now =>
-        changeMember(now, stillQueued(now, backup), { phase: 'uploaded' }),
-      )
+      if (!(await this.#markUploaded(backup, state))) return
       await archive.manifests.put(manifest)
       // A new chain protects the volume again, but the operator must learn that its history may be gone.
       if (id.sequence === 0)
@@ -280,6 +278,21 @@ export class BackupWriter {
     // The backup is complete, and the next one repeats a check that has failed.
     await checkReuse(cluster, archive, { id: job.volume, name: id.volume }).catch(() => undefined)
     await cluster.change(latest => completeBackup(latest, stillQueued(latest, backup), run.name))
+  }
+
+  /**
+   * Records that the manifest comes next. Returns false if an attempt on another voter has done so since
+   * the state `before`. Its manifest may list other parts, and a second one would look like a forgery.
+   */
+  async #markUploaded(backup: QueuedBackup, before: ClusterState): Promise<boolean> {
+    const { phase } = stillQueued(before, backup).member
+    let isFirst = false
+    await this.#context.cluster.change(now => {
+      const queued = stillQueued(now, backup)
+      isFirst = queued.member.phase === phase || mutant('ManifestWrittenTwice')
+      return isFirst ? changeMember(now, queued, { phase: 'uploaded' }) : []
+    })
+    return isFirst
   }
 
   /**
