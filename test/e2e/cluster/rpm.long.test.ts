@@ -39,7 +39,7 @@ test('it requires only the base system, and has the notices', async () => {
   const required = (await tool('rpm', '-qp', '--requires', rpm)).trim().split('\n')
   const libraries = /^(ld-linux|lib(c|m|dl|pthread|gcc_s|stdc\+\+|atomic)\.so)/
   const base =
-    /^(rpmlib\(|rtld\(|\/bin\/(ba)?sh$|\/usr\/(bin\/env|sbin\/groupadd)$|(grep|gzip|kmod|sed|tar)$)/
+    /^(rpmlib\(|rtld\(|\/bin\/(ba)?sh$|\/usr\/(bin\/env|sbin\/groupadd)$|(gawk|grep|gzip|kmod|sed|tar)$)/
   assert.equal(
     required.filter(name => !base.test(name) && !libraries.test(name)),
     [],
