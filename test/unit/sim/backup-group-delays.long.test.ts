@@ -67,7 +67,9 @@ test('neither incomplete groups nor manual backups displace the whole groups', (
       await site.world.settle()
     }
     assert.equal(await wholeInstants(site), ['01-12', '01-13', '01-14', '01-15'])
-    assert.not((await instants(site))['01-18'], 'an incomplete group has not expired')
+    const late = (await site.list()).filter(one => one.snapshot.includes('0101-18'))
+    const sizes = late.map(one => one.group_size)
+    assert.equal(sizes, [null], 'of that hour, only the manual backup remains')
     failUploadsOf(site, null)
     await passHours(site, 4)
     assert.equal(await wholeInstants(site), ['01-12', '02-00', '02-01', '02-02'])
