@@ -163,7 +163,9 @@ test('another user ID on the standby is reported before any move', async () => {
 test('a crash of the database or of its helper restarts it on the same server', async () => {
   const [owner] = await settle()
   const first = await postmaster(owner)
-  await owner.run('pkill -KILL -x indexer; sleep 1; pkill -KILL -x postgres')
+  await owner.run(
+    'pkill -KILL -x indexer; sleep 1; until pkill -KILL -x postgres; do sleep 0.2; done',
+  )
   await pair.until('the restart', async () => (await postmaster(owner)) !== first)
   assert.is((await settle('a crash'))[0], owner)
 })
