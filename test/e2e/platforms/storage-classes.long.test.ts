@@ -73,9 +73,12 @@ test('a new volume gets each option', async () => {
 
 test('a copy gets the options of its own class, and keeps no unencrypted parent', async () => {
   await qemuIo(await uriOf('k8s-plain'), 'write -P 7 0 64k')
-  const options = { encrypt: 'true', thick: 'true', iopsMax: '900' }
+  const options = { encrypt: 'true', thick: 'true', iopsMax: '400' }
+  const faster = create('copy', { ...options, iopsMax: '900' }, copyOf('plain'))
+  assert.match(await refusal(faster), 'can only lower the limits')
+  await failure(show('copy'), 'not_found')
   const copy = await create('copy', options, copyOf('plain'))
-  assert.equal([copy.encrypted, copy.thick, copy.limits.iops_max], [true, true, 900])
+  assert.equal([copy.encrypted, copy.thick, copy.limits.iops_max], [true, true, 400])
   await until('the flatten', async () => (await show('copy')).parent === null)
   await qemuIo(await uriOf('k8s-copy'), 'read -P 7 0 64k')
   const snapshot = { snapshots: ['k8s-plain@s'], keep_ms: null, lock_ms: null, freeze: false }
