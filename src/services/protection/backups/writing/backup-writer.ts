@@ -289,7 +289,8 @@ export class BackupWriter {
     let isFirst = false
     await this.#context.cluster.change(now => {
       const queued = stillQueued(now, backup)
-      isFirst = queued.member.phase === phase || mutant('ManifestWrittenTwice')
+      isFirst = queued.member.phase === phase
+      if (mutant('ManifestWrittenTwice')) isFirst = true
       return isFirst ? changeMember(now, queued, { phase: 'uploaded' }) : []
     })
     return isFirst
