@@ -32,3 +32,23 @@ export const projectLimits = [
 export type ProjectLimitValues = {
   [K in (typeof projectLimits)[number]['field']]?: number | null
 }
+
+/** A planned creation or change of a project. An absent value stays as it is. */
+export interface PlannedProject
+  extends Pick<ProjectLimitValues, 'size_max' | 'used_max' | 'volumes_max'> {
+  name: string
+  prefix?: string
+  keep_deleted?: boolean
+  /** The names of the policies that its volumes may get, or null for all. */
+  policies?: string[] | null
+}
+
+/** What a planned creation or change of a volume adds to its project at least. Sizes are in bytes. */
+export interface PlannedVolume {
+  name: string
+  volumes: number
+  size: number
+  reserved: number
+  /** The name of the policy that the volume gets. */
+  policy: string | undefined
+}

@@ -2,6 +2,7 @@
 // reads its objects from the API, and turns a difference into API calls. `plan.ts` does the rest.
 import type { Api, CallInput } from '../../api/client.ts'
 import { ShoalError } from '../../common/errors.ts'
+import type { PlannedProject, PlannedVolume } from '../../common/project-limits.ts'
 import type { Field, Table } from './fields.ts'
 
 type Fields = Record<string, Field<unknown>>
@@ -23,6 +24,10 @@ export interface Step {
   note?: string | undefined
   /** The part of the step that can move data or take space. */
   placement?: PlacementStep | undefined
+  /** The limits that the step gives to a project. */
+  project?: PlannedProject
+  /** What the step takes of the limits of a project. */
+  volume?: PlannedVolume
   /** Asks the cluster whether it would accept the step, where planning cannot know that. */
   check?: () => Promise<unknown>
   /** The ID of the object, if the risk concerns that one and no successor with its name. */

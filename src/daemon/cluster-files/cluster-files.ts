@@ -8,6 +8,7 @@ import type { Caller } from '../../common/roles.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { requireUpgrade } from '../../data/level.ts'
 import type { ClusterState } from '../../data/state.ts'
+import { checkPlannedVolumes } from '../../services/cluster/projects/planned-limits.ts'
 import type { Secrets } from '../../services/credentials/secrets.ts'
 import type { RunningTask, TaskKind } from '../../services/tasks/task-kind.ts'
 import {
@@ -84,7 +85,9 @@ export class ClusterFileService implements ClusterFiles {
   }
 
   async plan(caller: Caller, request: FileRequest): Promise<FilePlan> {
-    return (await this.#plan(caller, request)).describe({ needsForecast: true })
+    const { changes, describe } = await this.#plan(caller, request)
+    checkProjectLimits(await this.#cluster.state(), changes, caller)
+    return describe({ needsForecast: true })
   }
 
   /**
@@ -171,6 +174,14 @@ export class ClusterFileService implements ClusterFiles {
 /** Says what a task that has stopped has changed. Its `unfinished` change may have been made in part. */
 function partialResult({ total = 0, made = 0, applied = [], unfinished }: Application) {
   return { made, total, applied, ...(unfinished && { unfinished }) }
+}
+
+/** A token with a prefix can change no project, and must not learn the limits of another. */
+function checkProjectLimits(state: ClusterState, changes: Change[], { prefix }: Caller): void {
+  const projects = prefix === null ? changes.flatMap(one => one.project ?? []) : []
+  const volumes = changes.flatMap(one => one.volume ?? [])
+  const own = volumes.filter(one => one.name.startsWith(prefix ?? ''))
+  checkPlannedVolumes(state, projects, own)
 }
 
 /** Two files at once would leave a mixture. A tenant waits only for its own, so it cannot block others. */

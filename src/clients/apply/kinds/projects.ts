@@ -71,9 +71,11 @@ export const projects = defineKind({
     ...targets.map((name): [string, string] => ['backup_target', name]),
   ],
   create: ({ name, prefix = null, ...limits }, { api }) => ({
+    project: { ...limits, name, ...(prefix !== null && { prefix }) },
     run: () => api.call('project.create', { body: { name, prefix, ...limitsOf(limits) } }),
   }),
   change: ({ name }, changes, { api }) => ({
+    project: { ...changes, name },
     ...(changes.suspended && { risk: `fail the I/O of project ${name}` }),
     run: () => api.call('project.set', { params: { name }, body: limitsOf(changes) }),
   }),

@@ -7,6 +7,7 @@ import { defaults } from '../../../common/defaults.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { checkLabels, driverLabelOf, type Labels } from '../../../common/labels.ts'
 import { describeOversize } from '../../../common/pool-size.ts'
+import type { PlannedVolume } from '../../../common/project-limits.ts'
 import { pickSettings } from '../../../common/settings/table.ts'
 import { volumeSettings } from '../../../common/settings/volume.ts'
 import { isUnfinishedImport } from '../../../common/unfinished-imports.ts'
@@ -94,6 +95,7 @@ export const volumes = defineKind({
       note,
       risk: await recycledRisk(context, wanted.name),
       placement: isForecast ? placementOf(wanted.name, wanted) : undefined,
+      volume: { ...additionOf(wanted, wanted.size ?? 0), volumes: 1 },
       run: signal => create(api, wanted, signal),
     }
   },
@@ -106,6 +108,7 @@ export const volumes = defineKind({
     }
     const volume = { name: current.name, ...records.get(current)! }
     if (changes.policy !== undefined) await refuseUnmovable(context, volume.name, changes.policy)
+    const growth = changes.size === undefined ? 0 : changes.size - current.size!
     const changesSpace =
       changes.policy !== undefined ||
       changes.thick !== undefined ||
@@ -113,6 +116,7 @@ export const volumes = defineKind({
     return {
       risk: (await risksOf(current, changes, context)).join('; ') || undefined,
       placement: changesSpace ? placementOf(current.name, changes) : undefined,
+      volume: additionOf({ name: current.name, thick: current.thick, ...changes }, growth),
       run: () => update(context.api, volume, changes),
     }
   },
@@ -143,6 +147,14 @@ async function refuseUnmovable({ api }: Context, name: string, policy: string): 
       next: `correct the file; or, to see the ways to move it: shoal volume set ${name} --policy ${policy} --dry-run`,
     })
   })
+}
+
+/** Returns what a volume that grows by `size` takes of its project's limits, without counting itself. */
+function additionOf(
+  { name, thick, policy }: Volume & { name: string },
+  size: number,
+): PlannedVolume {
+  return { name, volumes: 0, size, reserved: thick ? size : 0, policy }
 }
 
 function placementOf(name: string, volume: Volume): PlacementStep {

@@ -188,7 +188,7 @@ const limitOf = {
 const countNames = ['volumes', 'size', 'snapshots', 'reserved'] as const
 
 /** Adds up the counts of several projects or requests, field by field. */
-function sumCounts(parts: readonly Partial<ProjectCounts>[]): Required<ProjectCounts> {
+export function sumCounts(parts: readonly Partial<ProjectCounts>[]): Required<ProjectCounts> {
   const sum = (count: keyof ProjectCounts) => parts.reduce((all, one) => all + (one[count] ?? 0), 0)
   return {
     size: sum('size'),
@@ -211,16 +211,20 @@ function refuseOptions(state: ClusterState, project: Project, { policy, lockMs }
   const { name, policies, lock_max_ms } = project
   if (policy !== undefined && policies !== null && !policies.includes(policy)) {
     const allowed = state.policies.filter(one => policies.includes(one.id)).map(one => one.name)
-    const message = `project ${name} may not use policy ${policyName(state, policy)}`
-    throw new ShoalError('refused', message, {
-      why: `it is limited to these policies: ${allowed.join(', ') || 'none that still exists'}`,
-      next: `choose one with --policy, or have an admin change the list: shoal project set ${name} --policy POLICY`,
-    })
+    throw policyError(name, policyName(state, policy), allowed)
   }
   if (lock_max_ms === null || (lockMs ?? 0) <= lock_max_ms) return
   const limit = lock_max_ms === 0 ? '0s' : formatInterval(lock_max_ms)
   throw new ShoalError('refused', `a lock may last at most ${limit} in project ${name}`, {
     next: `choose a shorter lock, or have an admin raise the limit: shoal project set ${name} --lock-max DURATION`,
+  })
+}
+
+/** Returns the refusal of a policy that is not among those `allowed` in the project `name`. */
+export function policyError(name: string, policy: string, allowed: readonly string[]): ShoalError {
+  return new ShoalError('refused', `project ${name} may not use policy ${policy}`, {
+    why: `it is limited to these policies: ${allowed.join(', ') || 'none that still exists'}`,
+    next: `choose one with --policy, or have an admin change the list: shoal project set ${name} --policy POLICY`,
   })
 }
 
@@ -236,7 +240,8 @@ export function describeOutOfSpace(state: ClusterState, project: Project) {
   }
 }
 
-function refuseOutOfSpace(state: ClusterState, project: Project): void {
+/** @throws ShoalError `no_space` if the project holds more than its limit. */
+export function refuseOutOfSpace(state: ClusterState, project: Project): void {
   if (!isOutOfSpace(state, project)) return
   const { message, ...advice } = describeOutOfSpace(state, project)
   throw new ShoalError('no_space', message, advice)
@@ -246,7 +251,11 @@ function refuseOutOfSpace(state: ClusterState, project: Project): void {
  * Returns the error for `added` if it would exceed a limit, or null. A
  * count that is above its limit does not prevent the growth of another.
  */
-function excessOf(state: ClusterState, project: Project, added: ProjectCounts): ShoalError | null {
+export function excessOf(
+  state: ClusterState,
+  project: Project,
+  added: ProjectCounts,
+): ShoalError | null {
   const volumes = volumesOfProject(state, project)
   const counts = { ...countInProject(project, volumes), reserved: accountOf(state, project).used }
   const total = sumCounts([counts, added])

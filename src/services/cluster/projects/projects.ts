@@ -105,17 +105,14 @@ export class Projects {
     prefix: string | null,
     { adopt = false, ...limits }: Partial<NamedLimits> & { adopt?: boolean },
   ): Promise<ProjectView> {
-    const identity = {
-      name: checkName('project', name),
-      prefix: checkName('prefix', prefix ?? `${name}-`),
-    }
+    const project = newProject(name, prefix)
     return this.#cluster.change(state => {
-      refuseCollision(state, identity)
+      refuseCollision(state, project)
       const id = (creations.get(state, 'all') ?? 0) + 1
       const writes = [
-        ...limitWrites(state, { ...identity, id, ...defaults }, limits),
+        ...limitWrites(state, { ...project, id }, limits),
         creations.write(state, 'all', id),
-        ...admitSuccessor(state, identity, { adopts: adopt, groupsOf: this.#groupsOf }),
+        ...admitSuccessor(state, project, { adopts: adopt, groupsOf: this.#groupsOf }),
       ]
       return { writes, reply: ({ state }) => viewOf(state, findProject(state, name)) }
     })
@@ -175,6 +172,15 @@ export class Projects {
       const times = { keep_ms: null, lock_ms: null, schedule_ms: null }
       checkProjects(state, { type: 'begin_snapshots', snapshots, ...times })
     }, work)
+  }
+}
+
+/** Returns a project without limits. @throws ShoalError `usage` for an invalid name or prefix. */
+export function newProject(name: string, prefix: string | null): Project {
+  return {
+    name: checkName('project', name),
+    prefix: checkName('prefix', prefix ?? `${name}-`),
+    ...defaults,
   }
 }
 
