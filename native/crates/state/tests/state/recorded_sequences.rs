@@ -1,4 +1,4 @@
-//! Replays the sequences of commands that the previous release has recorded, each step with the checksum
+//! Replays the sequences of commands that each release has recorded, each step with the checksum
 //! of its state. Peers of both versions apply the same log during an upgrade, and must reach the same bytes.
 //!
 //! `SHOAL_GOLDEN=sequences` records those of the newest level. A release does that once (docs/RELEASING.md).
@@ -86,21 +86,31 @@ fn record(seed: u64) -> Sequence {
     .collect()
 }
 
-#[test]
-fn the_oldest_level_behaves_as_in_its_release() {
-    if std::env::var_os("SHOAL_GOLDEN").is_some_and(|value| value == "sequences") {
-        let sequences: Vec<Sequence> = (0..SEQUENCES).map(record).collect();
-        std::fs::write(golden::path(&file_of(level::NEWEST)), encode(&sequences)).unwrap();
-    }
-    let sequences: Vec<Sequence> = decode(&golden::read_bytes(&file_of(level::OLDEST))).unwrap();
+fn replay(recorded: u32) {
+    let sequences: Vec<Sequence> = decode(&golden::read_bytes(&file_of(recorded))).unwrap();
     for (number, sequence) in sequences.iter().enumerate() {
-        level::act_as(level::OLDEST);
+        level::act_as(recorded);
         let mut state = Cluster::new(4).state;
         level::act_as(level::NEWEST);
         for (at, (step, expected)) in sequence.iter().enumerate() {
             let checksum = perform(&mut state, step);
             let proposal = Proposal::decode(&step.1).ok();
-            assert_eq!(checksum, *expected, "sequence {number}, step {at}: {proposal:?}");
+            assert_eq!(
+                checksum, *expected,
+                "level {recorded}, sequence {number}, step {at}: {proposal:?}"
+            );
         }
     }
+}
+
+#[test]
+fn each_level_behaves_as_in_its_release() {
+    if std::env::var_os("SHOAL_GOLDEN").is_some_and(|value| value == "sequences") {
+        let sequences: Vec<Sequence> = (0..SEQUENCES).map(record).collect();
+        std::fs::write(golden::path(&file_of(level::NEWEST)), encode(&sequences)).unwrap();
+    }
+    // The newest level has no file until its release.
+    let is_released = golden::path(&file_of(level::NEWEST)).exists();
+    let last = if is_released { level::NEWEST } else { level::NEWEST - 1 };
+    (level::OLDEST..=last).for_each(replay);
 }
