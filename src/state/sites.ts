@@ -123,6 +123,11 @@ export function verifyDueMs(state: ClusterState, job: VerifyJobRecord): number {
   return job.created_ms + job.schedule.every_ms
 }
 
+/** Returns the status of a verification. Without a planned pass, no retry could clear its last error. */
+export function verifyStatus(state: ClusterState, job: VerifyJobRecord): VerifyJobRecord['status'] {
+  return verifyDueMs(state, job) < Infinity ? job.status : { progress: null, error: null }
+}
+
 /** Whether a pass has not ended within an interval after it was due. */
 export function isVerifyLate(state: ClusterState, job: VerifyJobRecord, nowMs: number): boolean {
   return nowMs - verifyDueMs(state, job) > job.schedule.every_ms + graceMs

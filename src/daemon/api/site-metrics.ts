@@ -13,6 +13,7 @@ import {
   mirrorLagMs,
   runnerOf,
   verifyJobId,
+  verifyStatus,
   volumeById,
 } from '../../state/sites.ts'
 
@@ -114,7 +115,7 @@ function targetLines(state: ClusterState, self: number, nowMs: number): string[]
     gauge(
       'shoal_backup_unverified',
       'Whether the verification is failing or overdue.',
-      ofJobs(job => job.status.error !== null || isVerifyLate(state, job, nowMs)),
+      ofJobs(job => verifyStatus(state, job).error !== null || isVerifyLate(state, job, nowMs)),
     ),
   ].flat()
 }

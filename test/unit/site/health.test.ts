@@ -6,12 +6,15 @@ import { siteLines } from '../../../src/daemon/api/site-metrics.ts'
 import type { ClusterState, SnapshotRecord } from '../../../src/data/state.ts'
 import { serviceFindings } from '../../../src/services/failover/health.ts'
 import { backupFindings } from '../../../src/services/protection/backups/health.ts'
+import { verifyJobView } from '../../../src/services/protection/backups/job-views.ts'
+import { startDefaultVerification } from '../../../src/services/protection/backups/targets/default-verification.ts'
 import { mirrorFindings } from '../../../src/services/protection/mirrors/health.ts'
 import { isRequested } from '../../../src/services/protection/mirrors/points.ts'
 import { Sender } from '../../../src/services/protection/mirrors/sender.ts'
 import { planSchedules } from '../../../src/services/protection/schedules/plan.ts'
 import { iscsiFindings } from '../../../src/services/volume/iscsi/health.ts'
 import { ownBackupSchedule } from '../../../src/state/schedules/short-forms.ts'
+import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { storeSchedule } from '../../helpers/fixtures/schedules.ts'
 
@@ -149,6 +152,23 @@ test('a verification is overdue one interval and a minute after it was due', () 
     'shoal_backup_verify_age_seconds{target="t"} 720',
     'shoal_backups_damaged{target="t"} 1',
   ])
+})
+
+test('the error of a default verification ends with the last backup job of its target', () => {
+  const state = withJobs()
+  const place = { type: 'directory', path: '/t' } as const
+  state.sites.targets.push({ name: 't', place, is_encrypted: false, sealed: '' })
+  for (const command of startDefaultVerification(state, 't')) applyCommand(state, command)
+  const job = state.sites.verifications[0]!
+  job.status.error = { code: 'unavailable', message: 'no link', next: 'check it' }
+  const reports = () => [
+    codes(state, 0).includes('backup_unverified'),
+    samples(state, 0).includes('shoal_backup_unverified{target="t"} 1'),
+    verifyJobView(state, job, 0).state,
+  ]
+  assert.equal(reports(), [true, true, 'failed'])
+  state.sites.backups = []
+  assert.equal(reports(), [false, false, 'idle'])
 })
 
 test('a failed attempt is reported at once, with its next step', () => {

@@ -27,7 +27,7 @@ import {
 import { parentOf } from '../../../state/lookups.ts'
 import { lockInForceMs } from '../../../state/schedules/obligations.ts'
 import { backupSchedulesIn, type NamedSchedule } from '../../../state/schedules/records.ts'
-import { isBackupLate, isVerifyLate, volumeById } from '../../../state/sites.ts'
+import { isBackupLate, isVerifyLate, verifyStatus, volumeById } from '../../../state/sites.ts'
 import type { HealthSource } from '../../cluster/health-source.ts'
 import { fullName } from './format/layout.ts'
 import { unencryptedNotices } from './targets/unencrypted-targets.ts'
@@ -254,7 +254,8 @@ function verifyFinding(
   job: VerifyJobRecord,
   nowMs: number,
 ): Finding | undefined {
-  const { target, status } = job
+  const { target } = job
+  const status = verifyStatus(state, job)
   if (status.error) {
     const message = `the verification of ${target} is retrying: ${status.error.message}`
     const next = status.error.next ?? 'shoal backup status'

@@ -23,6 +23,7 @@ import {
   restoreJobId,
   verifyDueMs,
   verifyJobId,
+  verifyStatus,
   volumeById,
 } from '../../../state/sites.ts'
 import { isWaiting, type Placement } from '../jobs/queues.ts'
@@ -207,14 +208,15 @@ export function verifyJobView(
 ): VerifyJobView {
   const dueMs = verifyDueMs(state, job)
   const isDue = dueMs <= nowMs
+  const status = verifyStatus(state, job)
   return {
     target: job.target,
     ...job.schedule,
     is_default: defaultVerifications.get(state, job.target) === true,
-    state: job.status.error ? 'failed' : isDue ? 'running' : 'idle',
+    state: status.error ? 'failed' : isDue ? 'running' : 'idle',
     finished_at: isoTime(job.finished_ms),
     next_at: isDue || dueMs === Infinity ? null : isoTime(dueMs),
-    ...jobView(state, verifyJobId(job.target), job.status),
+    ...jobView(state, verifyJobId(job.target), status),
   }
 }
 
