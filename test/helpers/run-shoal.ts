@@ -20,7 +20,7 @@ export interface RunOptions {
   /** The text to send to standard input. */
   input?: string
   /** The path of another build's CLI. */
-  program?: string
+  program?: string | undefined
 }
 
 // Tests fail the same peer repeatedly, which would raise its resync backoff to minutes.

@@ -52,7 +52,9 @@ for (const level of [1, 2]) {
     for (const peer of peers) await cluster.demo.act('start', peer, previous)
     // The level is raised only while every peer runs.
     if (client)
-      await until('the removal of the client', () => cluster.removeClient().then(() => true))
+      await until('the removal of the client', () =>
+        cluster.removeClient(previous).then(() => true),
+      )
     newPeerDir = (await cluster.demo.startNonMember('new')).dir
     members = await countPeers(cluster)
   })

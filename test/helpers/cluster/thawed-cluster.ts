@@ -45,10 +45,10 @@ export class ThawedCluster {
       .map(path => `${path} ${sha256(readFileSync(path))}`)
   }
 
-  /** Runs a command of this version on p1, and asserts that it succeeds. */
-  async run(line: string): Promise<void> {
+  /** Runs a command of this version, or else of `program`, on p1, and asserts that it succeeds. */
+  async run(line: string, program?: string): Promise<void> {
     const server = peerPaths(this.pathOf('p1')).apiSocket
-    const { code, stderr } = await runShoal([...line.split(' '), '--server', server])
+    const { code, stderr } = await runShoal([...line.split(' '), '--server', server], { program })
     assert.is(code, 0, stderr)
   }
 
@@ -129,9 +129,9 @@ export class ThawedCluster {
   }
 
   /** Removes the restricted client from the cluster. Its volume is then read like any other. */
-  async removeClient(): Promise<void> {
+  async removeClient(program: string): Promise<void> {
     const { name } = this.contents.client!.peer
-    await this.run(`peer remove ${name} --force --confirm ${name}`)
+    await this.run(`peer remove ${name} --force --confirm ${name}`, program)
     delete this.contents.client
   }
 
