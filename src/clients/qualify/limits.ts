@@ -135,7 +135,7 @@ function ceilingsOf(rungs: readonly Rung[], load: WriteLoad): Ceiling[] {
 /**
  * Returns the part that limited the measurement of a link: the link itself, or one of the disks at
  * its end, to which that measurement also writes. Returns null if the measurement has only
- * confirmed the rate of those disks.
+ * confirmed the rate of those disks, or has waited for the earlier writes of a slow one.
  */
 function partThatHeld(link: Rung, rungs: readonly Rung[], load: WriteLoad): Rung | null {
   const drives = rungs.filter(one => one.kind === 'drive' && one.peer === link.to && one.share)
@@ -145,6 +145,9 @@ function partThatHeld(link: Rung, rungs: readonly Rung[], load: WriteLoad): Rung
   const ofDisks = rateOf(slowest, load) * drives.reduce((sum, one) => sum + one.share!, 0)
   const ofLink = link.results[load]!.per_second
   if (ofLink >= clearlyBelow * ofDisks) return null
+  const volume = rungs.find(one => one.kind === 'volume')!.results[load]!
+  const isRefuted = clearlyBelow * volume.per_second > ofLink / link.share!
+  if (isRefuted && isSlowerThanMost(slowest, rungs, load)) return null
   const back = rungs.find(one => one.peer === link.to && one.to === link.peer)?.results[load]
   const hasCarriedMore = back !== undefined && ofDisks < clearlyBelow * back.per_second
   return hasCarriedMore && ofLink >= driveSpread * ofDisks ? slowest : link

@@ -53,6 +53,12 @@ test('a slow drive is named, although the links to it are as slow', () => {
   assert.is(conclusionOf({}), 'the drives.')
 })
 
+test('a slow drive is named, although it has stalled the measurement of one link', () => {
+  const links = { '1>2': measured(34), '3>2': measured(16) }
+  assert.is(conclusionOf({ ...links, d2: slow, volume: measured(32) }), 'disk 2 on peer 2.')
+  assert.match(conclusionOf({ '3>2': measured(16), volume: measured(32) }), 'inconclusive')
+})
+
 test('a volume that is faster than one of its drives allows is inconclusive', () => {
   const faster = { d2: measured(1847), volume: measured(4566) }
   const others = ['d1', 'd3', '1>2', '1>3', '2>1', '2>3', '3>1', '3>2'].map(key => [
