@@ -4,9 +4,11 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { Load } from '../../helpers/clients/fio-load.ts'
+import { apiOf, createVolume, exportAt } from '../../helpers/cluster/api.ts'
 import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
 import { assertSameAt } from '../../helpers/cluster/replica-contents.ts'
 import { FaultyDisk } from '../../helpers/faults/faulty-disk.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
 interface Event {
@@ -47,13 +49,17 @@ test('a slow disk is evicted while I/O continues, and rejoins later', async () =
 })
 
 test('a disk that stalls twice for 30 s does not stall the volume', async () => {
+  // Only one process may write to an export, so the latency is measured on a second volume.
+  const api = apiOf(demo.peer('p1').server)
+  await createVolume(api, 'probe', 64 * 2 ** 20)
+  const { uri } = await exportAt(api, 'probe', { limitMs: hangGuardMs })
   const load = Load.verified(demo.uri, 600)
   for (let stalls = 0; stalls < 2; stalls++) {
     await sleep(2_000)
     disk!.stall()
     try {
       await sleep(5_000)
-      const { maxMs } = await Load.writes(demo.uri, 25, ['--offset=64M']).latency()
+      const { maxMs } = await Load.writes(uri, 25).latency()
       assert.ok(maxMs < 2_000, `the longest write took ${maxMs} ms`)
     } finally {
       disk!.resume()
