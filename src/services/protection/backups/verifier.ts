@@ -150,10 +150,7 @@ export class Verifier {
       kind: 'verify',
       destination: job.target,
       dueMs: verifyDueMs(state, job),
-      version: JSON.stringify([
-        job.schedule,
-        sites.targets.find(one => one.name === job.target)?.sealed,
-      ]),
+      version: JSON.stringify([job.schedule, sites.targets.find(one => one.name === job.target)]),
       status: job.status,
       report: status => verifyStep(job.target, { step: 'report', status }),
       run: attempt => this.#pass(job, attempt),

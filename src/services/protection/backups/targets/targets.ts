@@ -3,6 +3,7 @@
 import { mkdir } from 'node:fs/promises'
 import { isIP } from 'node:net'
 import { dirname, join, normalize } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
 import type { Static } from 'typebox'
 import { type Clock, systemClock } from '../../../../common/clock.ts'
 import { formatInterval } from '../../../../common/duration.ts'
@@ -254,9 +255,17 @@ function recordWrites(
     { type: 'set_backup_target', target },
     storeCopies(state, name, copies),
     ...verification,
+    ...rewindVerification(state, target),
     ...choice,
     ...kept,
   ]
+}
+
+/** Returns the commands that restart a verification under way, if its target gets another place. */
+function rewindVerification(state: ClusterState, { name, place }: BackupTargetRecord): Command[] {
+  const isUnderWay = state.sites.verifications.some(one => one.target === name && one.position)
+  if (!isUnderWay || isDeepStrictEqual(findTarget(state, name).place, place)) return []
+  return [{ type: 'change_verification', target: name, change: { step: 'advance', position: '' } }]
 }
 
 /** @throws ShoalError `not_found`; `refused` if the target has a key. */
