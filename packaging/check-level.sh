@@ -26,7 +26,7 @@ if [ "${level:-3}" -lt 3 ]; then
   echo "       install this package; if the peer has left its cluster, delete $dir instead" >&2
   exit 1
 fi
-newest=5
+newest=6
 if [ "${level:-3}" -gt "$newest" ]; then
   echo "error: the peer in $dir is at cluster level $level, and this version of Shoal supports at most level $newest" >&2
   echo "next:  keep the installed release; if the peer has left its cluster, delete $dir" >&2

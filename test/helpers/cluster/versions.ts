@@ -27,7 +27,7 @@ import type { DemoCluster } from './demo-cluster.ts'
 import { sha256 } from './frozen-cluster.ts'
 
 /** The cluster level of this version. */
-export const newestLevel = 5
+export const newestLevel = 6
 
 /** An earlier release, with its highest cluster level and the directory of its build. */
 export interface Release {

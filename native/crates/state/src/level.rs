@@ -10,7 +10,7 @@ pub const FIRST: u32 = 1;
 /// applies a command to one (docs/internals/formats.md).
 pub const OLDEST: u32 = 3;
 /// The highest real level. Raise it once in a release that changes what is stored or sent.
-pub const NEWEST: u32 = 5;
+pub const NEWEST: u32 = 6;
 /// A cluster level one above the newest, with which tests pretend to be the next release.
 #[cfg(any(feature = "testing", feature = "next-level"))]
 pub const TRIAL: u32 = NEWEST + 1;

@@ -41,7 +41,7 @@ use crate::frame::Gate;
 /// The protocol version of the oldest supported cluster level. Each further level has the next version.
 pub const PROTOCOL_LOWEST: u16 = 5;
 /// The protocol version of the newest cluster level.
-pub const PROTOCOL_HIGHEST: u16 = 7;
+pub const PROTOCOL_HIGHEST: u16 = 8;
 /// The feature bits that this build supports.
 pub const FEATURES_KNOWN: u64 = 0;
 
