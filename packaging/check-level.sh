@@ -1,5 +1,5 @@
 # Refuses the upgrade of a peer below cluster level 3, which the new version could not start
-# (docs/internals/formats.md), and of a running peer at level 3, whose shares and schedules would stop for
+# (docs/internals/formats.md), and of a running peer below level 5, whose backups and schedules would stop for
 # the whole rolling upgrade. It also refuses a downgrade below the level of the cluster. The Debian and the
 # RPM package run this before they unpack anything, so the installed version continues.
 
@@ -32,9 +32,9 @@ if [ "${level:-3}" -gt "$newest" ]; then
   echo "next:  keep the installed release; if the peer has left its cluster, delete $dir" >&2
   exit 1
 fi
-if [ "$running" = 3 ]; then
-  echo "error: the peer in $dir is running at cluster level 3, which this version cannot upgrade in service" >&2
-  echo "next:  upgrade to Shoal 2.0 (commit 63aebe845) first, and run 'shoal cluster upgrade' there;" >&2
+if [ "${running:-5}" -lt 5 ]; then
+  echo "error: the peer in $dir is running at cluster level $running, which this version cannot upgrade in service" >&2
+  echo "next:  reach level 5 with the earlier releases first, as their guides to upgrading describe;" >&2
   echo "       or stop every peer, and then install this package" >&2
   exit 1
 fi

@@ -23,7 +23,6 @@ import { doctorRoutes } from './routes/doctor.ts'
 import { historyRoutes } from './routes/history.ts'
 import { identityRoutes } from './routes/identities.ts'
 import { importRoutes } from './routes/imports.ts'
-import { ioLimitRoutes } from './routes/io-limits.ts'
 import { iscsiRoutes } from './routes/iscsi.ts'
 import { keyRoutes } from './routes/keys.ts'
 import { mirrorRoutes } from './routes/mirrors.ts'
@@ -61,7 +60,6 @@ export const routes = {
   ...scrubRoutes,
   ...volumeRoutes,
   ...recycleBinRoutes,
-  ...ioLimitRoutes,
   ...keyRoutes,
   ...compressionRoutes,
   ...cacheRoutes,

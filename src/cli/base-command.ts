@@ -9,7 +9,7 @@ import { ShoalError } from '../common/errors.ts'
 import { checkName } from '../common/names.ts'
 import { type ConfirmValues, confirm, mayPrompt } from './confirm.ts'
 import { type ListOptions, renderJson } from './format/output.ts'
-import { hasCode, meansAbsent } from './repeatable.ts'
+import { meansAbsent } from './repeatable.ts'
 import { resolveServer, type ServerValues } from './server-address.ts'
 
 /** The `--json` flag, which every command accepts. */
@@ -176,16 +176,9 @@ export abstract class ShoalCommand extends PrintingCommand {
     if (!changed) this.note(unchangedNote)
   }
 
-  /** Implements `--if-exists`, and blames an older daemon for a field that its reply lacks. */
+  /** Implements `--if-exists`. */
   protected override async catch(error: Error): Promise<void> {
     const flags = this.#flags
-    if (this.acceptsOlderDaemon && error instanceof TypeError) {
-      await this.#connect(flags)
-        .checkVersion()
-        .catch(thrown => {
-          throw hasCode(thrown, 'unsupported') ? thrown : error
-        })
-    }
     if (!flags['if-exists'] || !meansAbsent(error)) throw error
     // The answer may have come from an outdated state, or may have concerned --peer. This call fails
     // in the latter case, and otherwise brings the state up to date.

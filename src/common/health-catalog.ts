@@ -641,7 +641,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   upgrade_unfinished: [
     'notice',
     'upgrading.md#the-cluster-level',
-    'This peer runs a new release, and `shoal cluster upgrade` has yet to finish. At level 3 it is a warning.',
+    'This peer runs a new release, and `shoal cluster upgrade` has yet to finish. Below level 5 it is a warning.',
   ],
   volume_frozen: [
     'error',

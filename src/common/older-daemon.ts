@@ -4,9 +4,6 @@ import { ShoalError } from './errors.ts'
 
 const restartAdvice =
   'upgrade that peer, and restart its daemon: shoal peer ok-to-stop PEER --restart && systemctl restart shoal'
-/** An upgraded peer runs no shares or schedules at the level of release 1.2, so no peer goes first. */
-const adviceForRelease1 =
-  'upgrade to release 2.0 first, or from release 1.2 stop every peer before you upgrade any; see "From release 1.2" in the guide to upgrading'
 
 /**
  * Compares two versions such as `3.0.1`. Those that differ only in their patch level have the same API.
@@ -17,7 +14,7 @@ export function refuseOlderDaemon(daemon: string, client: string): void {
   if (releaseOf(daemon).localeCompare(releaseOf(client), 'en', { numeric: true }) >= 0) return
   throw new ShoalError('unsupported', 'the daemon is older than this program', {
     why: `it runs version ${daemon}, and this program is version ${client}`,
-    next: daemon.startsWith('1.') ? adviceForRelease1 : restartAdvice,
+    next: restartAdvice,
   })
 }
 

@@ -6,9 +6,8 @@ import type { Loop, Loops } from '../common/loop.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { Command } from '../data/command.ts'
 import { Collection, writeCommands, writesPerCommandMax } from '../data/documents.ts'
-import { hasOldRecords, unfinishedUpgrade, upgrades } from '../data/level.ts'
+import { hasLevel, hasOldRecords, unfinishedUpgrade, upgrades } from '../data/level.ts'
 import type { ClusterState } from '../data/state.ts'
-import { turns } from '../data/transaction.ts'
 import { settleRecoveries } from '../services/failover/recovery.ts'
 import { convertBackupQueue } from '../services/protection/backups/writing/old-queue.ts'
 import { keepActivations } from '../state/documents/activations.ts'
@@ -26,21 +25,27 @@ import { convertSchedules } from '../state/schedules/upgrade.ts'
 type UpgradeStep = (state: ClusterState) => Command[]
 
 /**
- * The steps that convert old records after the cluster level has been raised to the newest one.
- * Each starts when those before it have nothing left to do.
+ * The steps that convert old records, by the level whose records they write. Each starts when those before
+ * it have nothing left to do. The steps of a level that the cluster already had must not run again: some
+ * give every existing object an old default, which would then also reach the objects created since.
  */
-const upgradeSteps: readonly UpgradeStep[] = [
-  completeProjects,
-  convertSchedules,
-  convertBackupQueue,
-  convertShares,
-  renewHolds,
-  keepActivations,
-  wipeEarlierBlocks,
-  closeSchedules,
-  settleRecoveries,
-  deleteGuards,
-]
+const upgradeSteps = new Map<number, readonly UpgradeStep[]>([
+  [
+    5,
+    [
+      completeProjects,
+      convertSchedules,
+      convertBackupQueue,
+      convertShares,
+      renewHolds,
+      keepActivations,
+      wipeEarlierBlocks,
+      closeSchedules,
+      settleRecoveries,
+      deleteGuards,
+    ],
+  ],
+])
 
 /** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
 const stateAgeMsMax = 10_000
@@ -63,7 +68,8 @@ export function createRecordUpgrade(cluster: ClusterPort, loops: Loops): Loop {
 /** Returns the commands of the first step that has work left, or else the one that ends the upgrade. */
 function nextBatch(state: ClusterState): Command[] {
   if (!hasOldRecords(state)) return []
-  for (const step of upgradeSteps) {
+  const pending = [...upgradeSteps].filter(([level]) => !hasLevel(state, level))
+  for (const step of pending.flatMap(([, steps]) => steps)) {
     const commands = step(state)
     if (commands.length > 0) return commands
   }
@@ -81,8 +87,8 @@ function completeProjects(state: ClusterState): Command[] {
   return writeCommands(writes)
 }
 
-/** The documents with which the previous level has kept simultaneous requests apart. */
-const guards = [turns, new Collection<0>('project-claim')]
+/** The documents with which level 4 has kept simultaneous requests apart. */
+const guards = [new Collection<0>('revision'), new Collection<0>('project-claim')]
 
 function deleteGuards(state: ClusterState): Command[] {
   const writes = guards.flatMap(kind =>

@@ -7,7 +7,7 @@ import { type ErrorCode, ShoalError } from '../common/errors.ts'
 import type { Random } from '../common/random.ts'
 import type { DataPort } from './client.ts'
 import type { Applied, Command, Fault, Rejection, RejectionSubject } from './command.ts'
-import { hasTransactions, levelAdvice } from './level.ts'
+import { levelAdvice } from './level.ts'
 import type { TimeReport } from './protocol.ts'
 import { describeRejection } from './rejection-text.ts'
 import { withReservations } from './reservations.ts'
@@ -222,7 +222,6 @@ export class ClusterPort {
 
   /** If the data process does not know the changes of `index` alone, the result has later ones too. */
   async #stateAfter(read: ClusterState, index: number): Promise<ClusterState> {
-    if (!hasTransactions(read)) return this.#latest(0)
     if (index === read.index + 1) {
       // Others fetch this state anyway, and it is usually still that of the commit.
       const latest = await this.#latest(defaultMaxAgeMs)
@@ -273,9 +272,8 @@ export class ClusterPort {
 
   async #fetch(): Promise<ClusterState> {
     const last = this.#last
-    // A data process of the previous release refuses the parameter.
-    const form = last && hasTransactions(last) ? { is_short: true } : {}
-    const found = await this.data.request('state.get', last ? { known: last.tag, ...form } : {})
+    const params = last ? { known: last.tag, is_short: true } : {}
+    const found = await this.data.request('state.get', params)
     const state =
       'unchanged' in found ? last! : 'changes' in found ? applyDelta(last!, found) : found
     this.#last = state

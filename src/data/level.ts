@@ -1,6 +1,6 @@
 // Decides what a cluster below the newest level may do. No other module compares cluster levels. At the
-// previous level everything works but the new features: such a request calls `requireUpgrade`, and such a job
-// waits until `isUpgraded`. A cluster of a still older level only opens, so that its level can be raised.
+// previous level everything works but the new features: such a request calls `requireLevel`, and such a job
+// waits until `hasLevel`. A cluster of a still older level only opens, so that its level can be raised.
 import { ShoalError } from '../common/errors.ts'
 import { Collection } from './documents.ts'
 import type { ClusterState } from './state.ts'
@@ -9,7 +9,7 @@ import type { ClusterState } from './state.ts'
 export const levelAdvice = 'upgrade every peer, then: shoal cluster upgrade'
 
 /** The lowest level whose records the control plane works with. Those of lower levels are converted. */
-export const lowestWorkingLevel = 4
+export const lowestWorkingLevel = 5
 
 /**
  * The collection that tracks an unfinished upgrade. Its document `unfinishedUpgrade` holds the first level
@@ -20,39 +20,38 @@ export const upgrades = new Collection<number>('upgrade')
 /** The name of the only document in `upgrades`. */
 export const unfinishedUpgrade = 'unfinished'
 
+/** Returns whether the cluster has reached `level`, and the leader has converted its records for it. */
+export function hasLevel(state: ClusterState, level: number): boolean {
+  return state.level >= level && level < (upgrades.get(state, unfinishedUpgrade) ?? Infinity)
+}
+
 /** Returns whether the level has been raised, and the leader has yet to convert old records. */
 export function hasOldRecords(state: ClusterState): boolean {
-  const level = upgrades.get(state, unfinishedUpgrade)
-  return level !== undefined && state.level >= level
+  return !hasLevel(state, state.level)
 }
 
-/** Returns whether the cluster is at the newest level of this release, and all its records are converted. */
-export function isUpgraded(state: ClusterState): boolean {
-  return state.level >= state.level_newest && !hasOldRecords(state)
-}
-
-/**
- * Returns whether the cluster checks what a transaction has read. The previous level does not.
- */
+/** Returns whether the cluster can check what a transaction has read. */
 export function hasTransactions(state: ClusterState): boolean {
-  return state.level > lowestWorkingLevel
-}
-
-/** Returns whether the cluster has records of a level that this release only converts. */
-export function isOnlyOpened(state: ClusterState): boolean {
-  const unconverted = upgrades.get(state, unfinishedUpgrade) ?? Infinity
-  return state.level < lowestWorkingLevel || unconverted <= lowestWorkingLevel
+  return state.level >= lowestWorkingLevel
 }
 
 /**
- * Refuses a request until `isUpgraded`. `what` is a singular, such as "changing the failure domain".
+ * Returns whether the cluster has records of a level that this release only converts. The API then refuses
+ * changes, and a loop must not act on records that it would misread.
+ */
+export function isOnlyOpened(state: ClusterState): boolean {
+  return !hasLevel(state, lowestWorkingLevel)
+}
+
+/**
+ * Refuses a request until `hasLevel`. `what` is a singular, such as "changing the failure domain".
  * @throws ShoalError `unsupported`, whose next step is `shoal cluster upgrade`.
  */
-export function requireUpgrade(state: ClusterState, what: string): void {
-  if (isUpgraded(state)) return
-  throw new ShoalError('unsupported', `${what} needs cluster level ${state.level_newest}`, {
+export function requireLevel(state: ClusterState, level: number, what: string): void {
+  if (hasLevel(state, level)) return
+  throw new ShoalError('unsupported', `${what} needs cluster level ${level}`, {
     why: hasOldRecords(state)
-      ? 'the leader is still converting the records of the previous level'
+      ? 'the leader is still converting the records of an earlier level'
       : `the cluster is at level ${state.level}`,
     next: levelAdvice,
   })

@@ -11,7 +11,7 @@ import { mutant } from '../common/mutants.ts'
 import type { Random } from '../common/random.ts'
 import { awaitsChange, differs, noteChange, readOverwritten } from './change-watch.ts'
 import type { Applied, Command, DocumentWrite, ReadGuard } from './command.ts'
-import { Collection, changesDocument } from './documents.ts'
+import { changesDocument } from './documents.ts'
 import { hasTransactions } from './level.ts'
 import { Reads } from './read-tracking.ts'
 import type { ClusterState } from './state.ts'
@@ -146,7 +146,7 @@ export async function runTransaction(
   decide: Writes | Decide<Writes | Decision<unknown>>,
 ): Promise<unknown> {
   invariant(!transactionState(ledger), 'a transaction changes nothing but by its writes')
-  let rejected: { expected: unknown; error: unknown } | undefined
+  let rejected: { commands: Command[]; error: unknown } | undefined
   for (let count = 1; count <= attemptsMax; count++) {
     const attempt: Attempt = { ledger, read: undefined, isOver: false }
     // A refusal and an empty result are not committed, so only a barrier shows that they are current.
@@ -170,17 +170,16 @@ export async function runTransaction(
       return reply({ before: state, state, applied: null, index: state.index })
     }
     const guard = guardOf(attempt, commands, reply !== undefined)
-    const expected = [guard.turn, commands]
-    if (rejected && isDeepStrictEqual(expected, rejected.expected)) throw rejected.error
+    if (rejected && isDeepStrictEqual(commands, rejected.commands)) throw rejected.error
     const done = await commit(ledger, commands, guard).catch(error => {
       if (!(error instanceof ShoalError) || error.data?.code !== 'stale') throw error
       // A command has found another version than it names. A newer state may lead to another command.
-      if (error.data.what !== 'transaction') rejected = { expected, error }
+      if (error.data.what !== 'transaction') rejected = { commands, error }
     })
     if (done && !selfGuarded.has(commands[0]!.type))
       for (const condition of pendingConditions(ledger))
         condition.isPending = condition.isLasting === true
-    if (done) return resultOf(attempt, { ...done, isGuarded: guard.reads !== undefined }, reply)
+    if (done) return resultOf(attempt, { ...done, isGuarded: guard !== undefined }, reply)
     if (count > 1) await sleep(ledger.random.fraction() * backoff.delayMs(count - 1))
     await ledger.catchUp()
   }
@@ -246,42 +245,28 @@ function commandsOf(writes: Write[]): Command[] {
   return commands
 }
 
-/** What makes a commit depend on its reads. */
-interface Guard {
-  reads?: ReadGuard
-  turn?: Command
-}
-
-/** The previous level checks no reads. There, all transactions take turns on one of these documents. */
-export const turns = new Collection<0>('revision')
-
-function guardOf({ read }: Attempt, commands: Command[], hasReply: boolean): Guard {
-  if (!read || selfGuarded.has(commands[0]!.type)) return {}
-  const { plain } = read
+/** Returns what makes a commit depend on its reads, unless it needs or can have no such guard. */
+function guardOf({ read }: Attempt, commands: Command[], hasReply: boolean): ReadGuard | undefined {
+  if (!read || selfGuarded.has(commands[0]!.type) || !hasTransactions(read.plain)) return undefined
+  const { incarnation, index } = read.plain
   const reads = read.reads.names()
-  if (reads.length === 0 && !hasReply) return {}
-  if (!hasTransactions(plain))
-    return { turn: { type: 'write_documents', writes: [turns.write(plain, '0', 0)] } }
+  if (reads.length === 0 && !hasReply) return undefined
   const has_reply = hasReply || awaitsChange()
   if (mutant('ReadsForgotten')) reads.length = 0
-  return { reads: { incarnation: plain.incarnation, index: plain.index, reads, has_reply } }
+  return { incarnation, index, reads, has_reply }
 }
 
-async function commit(ledger: Ledger, commands: Command[], { reads, turn }: Guard) {
+async function commit(ledger: Ledger, commands: Command[], guard: ReadGuard | undefined) {
   const [first, ...others] = commands as [Command, ...Command[]]
   const isAlone = others.length === 0
-  if (isAlone && !reads && !turn) return ledger.propose(first)
-  const batch: Command = {
-    type: 'batch',
-    commands: turn ? [turn, ...commands] : commands,
-    ...(reads && { guard: reads }),
-  }
+  if (isAlone && !guard) return ledger.propose(first)
+  const batch: Command = { type: 'batch', commands, ...(guard && { guard }) }
   return ledger.propose(batch).catch(async thrown => {
     const fault = thrown instanceof ShoalError && thrown.data?.fault
     // A restricted client may propose no batch. The leader checks each of its commands instead.
     if (fault === 'restricted' && isAlone) return ledger.propose(first)
     if (fault !== 'unsupported' || hasTransactions(await ledger.state())) throw thrown
-    // The previous level takes only some kinds of commands in a batch.
+    // A level that only opens takes few kinds of commands in a batch, and must still remove a lost peer.
     let done = await ledger.propose(first)
     for (const command of others) done = await ledger.propose(command)
     return done

@@ -123,10 +123,10 @@ async function createPool(demo: ModelledCluster, diskSize: string): Promise<void
   )
   // The encrypted disk holds only one volume, because the archive cannot compress it.
   for (const { id, encrypted } of await demo.api.call('disk.list'))
-    if (!encrypted) await demo.run(`disk set ${id} --labels main`)
-  await demo.run('policy create three --copies 3 --groups 2 --labels main')
-  await demo.run('policy create coded --ec 2+1 --groups 4 --labels main')
-  await demo.run('policy create all --copies 5 --domain disk --groups 1')
+    if (!encrypted) await demo.run(`disk set ${id} --label main`)
+  await demo.run('policy create three --replicas 3 --groups 2 --label main')
+  await demo.run('policy create coded --ec 2+1 --groups 4 --label main')
+  await demo.run('policy create all --replicas 5 --domain disk --groups 1')
   await demo.waitHealthy()
 }
 

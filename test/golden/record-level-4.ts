@@ -13,7 +13,7 @@ export async function useLevel4(demo: ModelledCluster): Promise<void> {
     const diskClass = path.endsWith('/hdd') ? 'hdd' : 'ssd'
     await demo.run(`disk set ${id} --class ${diskClass}`)
   }
-  await demo.run('policy create hybrid --replicas 2 --class flash:1,hdd:1 --groups 1 --labels main')
+  await demo.run('policy create hybrid --replicas 2 --class flash:1,hdd:1 --groups 1 --label main')
   await demo.create('hybrid', 8, '--policy hybrid')
   await demo.put('hybrid', 4, noise(4, blockBytes))
 

@@ -35,7 +35,7 @@ export async function createSchedules(demo: ModelledCluster) {
 /** Starts `far`, and makes `demo` the primary of its mirror `sent` and the secondary of `received`. */
 export async function createMirrors(demo: ModelledCluster, far: ModelledCluster): Promise<void> {
   await far.up('--peers', '1', '--disk-size', '96MiB', '--no-volume', '--timeout', '100s')
-  await far.run('policy create three --copies 1 --groups 1')
+  await far.run('policy create three --replicas 1 --groups 1')
   await demo.addRemote(far)
   await far.addRemote(demo)
   const mirrored = [

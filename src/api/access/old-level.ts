@@ -1,7 +1,7 @@
 // Refuses the requests to a cluster whose records this release only converts, so that no route has to
 // understand them. The changes that work without a quorum, such as a recovery, are not checked.
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { isOnlyOpened, requireUpgrade } from '../../data/level.ts'
+import { lowestWorkingLevel, requireLevel } from '../../data/level.ts'
 
 /** The level is raised only while every peer runs, so a lost peer must be removed first. */
 const leadToUpgrade: ReadonlySet<string> = new Set(['cluster.upgrade', 'peer.remove'])
@@ -29,6 +29,5 @@ export async function refuseQueryAtOldLevel(
 }
 
 async function refuse(cluster: Pick<ClusterPort, 'state'>): Promise<void> {
-  const state = await cluster.state()
-  if (isOnlyOpened(state)) requireUpgrade(state, 'this request')
+  requireLevel(await cluster.state(), lowestWorkingLevel, 'this request')
 }

@@ -22,8 +22,6 @@ const unlisted = [
   /^(identity\.list|volume\.(search|snapshots|redundancy)|trend\.tasks|cluster\.(map|tree))$/,
   // Diagnosis and disaster recovery, whose results a person must judge.
   /^(doctor\.show|config\.show|slow\.list|volume\.(bench|layout)|\w+\.recover(_from_disks)?)$/,
-  // `volume.set` and `policy.set` change the same settings.
-  /^(volume|policy)\.(set_(thick|weight|compression|cache)|limit|limit_space|protect)$/,
 ]
 
 const problem: Schema = {

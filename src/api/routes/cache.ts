@@ -1,13 +1,9 @@
-// The API routes that manage the read cache of a peer, and select the volumes that use one.
+// The API routes that manage the read cache of a peer.
 
 import { Type } from 'typebox'
-import { VolumeSchema } from '../../services/volume/schemas.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { Flag, Model, Name, Nullable, OrNull } from './schemas.ts'
-
-const ByName = Type.Object({ name: Name })
-const DefaultSchema = Type.Object({ caches: Type.Boolean() })
 
 const CacheSchema = Model(
   'Cache',
@@ -57,28 +53,5 @@ export const cacheRoutes = {
       reply: CacheSchema,
     },
     ({ services }) => services.cache.remove(),
-  ),
-  'volume.set_cache': define(
-    {
-      endpoint: 'POST /v1/volumes/:name/cache',
-      role: 'operator',
-      summary: 'Set whether the reads of a volume use the cache of its peer',
-      params: ByName,
-      body: Type.Object({ cached: Type.Boolean() }),
-      reply: VolumeSchema,
-    },
-    ({ services, caller, params, body }) =>
-      services.volumes.set(params.name, { cache: body.cached }, caller),
-  ),
-  'policy.set_cache': define(
-    {
-      endpoint: 'POST /v1/policies/:name/cache',
-      role: 'admin',
-      summary: 'Set whether the new volumes of a policy use read caches',
-      params: ByName,
-      body: DefaultSchema,
-      reply: DefaultSchema,
-    },
-    ({ services, params, body }) => services.policies.set(params.name, { cache: body.caches }),
   ),
 }

@@ -84,16 +84,4 @@ export const recycleBinRoutes = {
     },
     ({ services, params }) => services.recycleBin.purge(params.name),
   ),
-  'volume.protect': define(
-    {
-      endpoint: 'POST /v1/volumes/:name/protection',
-      role: 'operator',
-      summary: 'Protect a volume from deletion; ending the protection requires the role admin',
-      params: ByName,
-      body: Type.Object({ protected: Type.Boolean() }),
-      reply: VolumeSchema,
-    },
-    ({ services, caller, params, body }) =>
-      services.volumes.set(params.name, { protect: body.protected }, caller),
-  ),
 }

@@ -146,17 +146,6 @@ export const volumeRoutes = {
       return volume
     },
   ),
-  'volume.set_thick': define(
-    {
-      endpoint: 'POST /v1/volumes/:name/provisioning',
-      role: 'operator',
-      summary: 'Reserve space for all blocks of a volume, or release the reservation',
-      params: ByName,
-      body: Type.Object({ thick: Type.Boolean() }),
-      reply: VolumeSchema,
-    },
-    ({ services, caller, params, body }) => services.volumes.set(params.name, body, caller),
-  ),
   'volume.encrypt': define(
     {
       endpoint: 'POST /v1/volumes/:name/encryption',

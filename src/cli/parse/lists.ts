@@ -5,7 +5,6 @@ import { ShoalError } from '../../common/errors.ts'
 /** Returns the flag `--label` for the labels of disks. Each value may hold several. */
 export function diskLabelFlag(description: string) {
   return Flags.string({
-    aliases: ['labels'],
     description: `${description}; may be repeated`,
     helpValue: 'LABEL',
     multiple: true,

@@ -61,7 +61,7 @@ export async function failureOf(
   restore: { volume: string; snapshot?: string | null; task?: string },
 ): Promise<ShoalError | null> {
   if (await hasSucceeded(api, restore)) return null
-  // A restore of the previous release has no task, and the outcome of another may have expired.
+  // A restore that was started below level 5 has no task, and the outcome of another may have expired.
   const params = { id: restore.task! }
   const outcome = restore.task && (await api.call('task.show', { params }).catch(() => undefined))
   const error = outcome ? outcome.error : undefined

@@ -94,7 +94,6 @@ export default class PeerMaintenance extends ShoalCommand {
   /** Returns what must still happen to the peer `name` before the next one may stop, if anything. */
   async #describeWait(api: ApiClient, name: string): Promise<string | undefined> {
     const { state, out_of_sync, is_client } = await api.call('peer.show', { params: { name } })
-    if (out_of_sync === undefined) throw new TypeError('it lacks out_of_sync')
     if (state === 'out') return undefined
     if (state === 'down' || state === 'suspect') return `waiting for ${name} to return`
     if (out_of_sync > 0) return `waiting for the resync of ${name}`

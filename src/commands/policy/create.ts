@@ -32,7 +32,6 @@ export default class PolicyCreate extends ChangeCommand {
   static override flags = {
     ...ifAbsentFlag,
     replicas: Flags.integer({
-      aliases: ['copies'],
       description: `number of replicas of each block (default: ${defaults.copies})`,
       exclusive: ['ec'],
       min: 1,

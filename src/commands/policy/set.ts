@@ -50,7 +50,6 @@ export default class PolicySet extends ChangeCommand {
     ...settingFlags(policySettings),
     rename: Flags.string({ description: 'new name of the policy', helpValue: 'NAME' }),
     replicas: Flags.integer({
-      aliases: ['copies'],
       description: 'number of replicas of each block',
       min: 1,
       max: 7,

@@ -6,7 +6,6 @@ import type { Change } from '../../clients/apply/plan.ts'
 import { isOutage, ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Caller } from '../../common/roles.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { requireUpgrade } from '../../data/level.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { checkPlannedVolumes } from '../../services/cluster/projects/planned-limits.ts'
 import type { Secrets } from '../../services/credentials/secrets.ts'
@@ -109,7 +108,6 @@ export class ClusterFileService implements ClusterFiles {
     const data: Application = { sender: caller.user ?? `token ${caller.token}` }
     const task = { id, kind: 'apply', title: 'the application of a cluster file', data }
     await this.#cluster.change(state => {
-      requireUpgrade(state, 'applying a cluster file')
       refuseSecondRun(state, caller)
       const start = startTask(state, { ...task, peer: this.#selfId()!, prefix: caller.prefix })
       return [start, ...writesOfFile(state)]

@@ -1,6 +1,6 @@
 // Builds the commands that change a floating service. The state machine has commands for NVMe exports,
 // whereas a workload is a document. A command for a workload is `stale` after any concurrent change.
-// Both forms exist because both must fail over while a cluster of level 4 is upgraded.
+// Both forms exist because both must fail over while a cluster of level 5 is upgraded.
 import { ShoalError } from '../../common/errors.ts'
 import type { Command } from '../../data/command.ts'
 import type { ClusterState, ServiceReport, ServiceSettings } from '../../data/state.ts'

@@ -3,7 +3,7 @@
 // for iSCSI.
 import type { Command } from '../../data/command.ts'
 import { Collection, writeCommands } from '../../data/documents.ts'
-import { isUpgraded } from '../../data/level.ts'
+import { isOnlyOpened } from '../../data/level.ts'
 import type { ClusterState } from '../../data/state.ts'
 import {
   allServices,
@@ -25,7 +25,7 @@ export function isEndedByRecovery(state: ClusterState, service: Service): boolea
 
 /** Returns whether `nextRecoveryStep` has work. */
 export function hasUnsettledRecovery(state: ClusterState): boolean {
-  return !isSettled(state) && isUpgraded(state)
+  return !isSettled(state) && !isOnlyOpened(state)
 }
 
 /** Returns the batch that disables the next service after a recovery, or that records the end of this. */

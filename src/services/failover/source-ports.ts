@@ -2,7 +2,7 @@
 // macOS or behind NAT need those ports, so the serving peer first watches for such a client.
 import { parseHostPort } from '../../common/host-port.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { isUpgraded } from '../../data/level.ts'
+import { isOnlyOpened } from '../../data/level.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { type Share, sharesOf } from '../../state/exports/shares.ts'
 import { updateCommand } from './changes.ts'
@@ -37,7 +37,7 @@ export class SourcePortWatch {
     const state = await this.#cluster.state(sourcePortCheckMs)
     const isWatched = (share: Share) =>
       hasOpenPorts(share) && share.owner === self && share.settings.is_enabled
-    const shares = isUpgraded(state) ? sharesOf(state).filter(isWatched) : []
+    const shares = isOnlyOpened(state) ? [] : sharesOf(state).filter(isWatched)
     const quietSince = new Map<string, number>()
     for (const share of shares) {
       const ports = (await this.#clientsOf(share)).map(one => parseHostPort(one)!.port)

@@ -22,15 +22,13 @@ import { findPolicy } from '../../state/lookups.ts'
 import { lostRangesOf, volumesWithLosses } from './health/lost-ranges.ts'
 import { chooseMember, diskFacts, hashOf, isOffline, type Promotion } from './recovery.ts'
 import type { PolicyRecoverySchema } from './schemas.ts'
-import { isUnrecordedSalvage, refuseUnrecordedSalvage } from './unrecorded-salvage.ts'
 
 /** What the recovery of a policy does, or would do. */
 export type PolicyRecoveryView = Static<typeof PolicyRecoverySchema>
 
 /**
  * Returns the plan for the named policy, and executes it if `accepted` is its hash.
- * @throws ShoalError `conflict` if the plan has changed, or if no disk is left to restart on; the
- *   errors of `refuseUnrecordedSalvage`.
+ * @throws ShoalError `conflict` if the plan has changed, or if no disk is left to restart on.
  */
 export async function recoverPolicy(
   cluster: ClusterPort,
@@ -61,19 +59,12 @@ function planPolicyRecovery(state: ClusterState, policy: PolicyRecord, seen: Obs
     .filter(pg => !isRecovering(pg, dataShards(policy), isPresent))
   const [promotions, restarts]: [Promotion[], Promotion[]] = [[], []]
   const targets = restartDisks(state, policy, id => isPresent(id) && !disks.closed.has(id))
-  // An absent peer blocks the upgrade, and cannot be removed before its PGs work again.
-  const isUpgradeBlocked = state.peers.some(
-    ({ id, state }) => id !== seen.self && (state === 'down' || seen.isPeerUnreachable(id)),
-  )
-  const mustAbandon = (promotion: Promotion) =>
-    isUpgradeBlocked && isUnrecordedSalvage(state, promotion, gone)
   for (const pg of offline) {
     const change = { pg: { policy: policy.id, index: pg.index }, expected: pg.epoch }
     const disk = chooseMember(pg, disks)
-    if (disk !== null && !mustAbandon({ ...change, disk })) promotions.push({ ...change, disk })
+    if (disk !== null) promotions.push({ ...change, disk })
     else restarts.push({ ...change, disk: targets[restarts.length % targets.length] ?? noDisk() })
   }
-  refuseUnrecordedSalvage(state, promotions, gone)
   const stale = lossIn(state, policy, promotions)
   const lost = lossIn(state, policy, restarts)
   const view: PolicyRecoveryView = {

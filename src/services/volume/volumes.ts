@@ -67,7 +67,6 @@ import { type RedundancyView, redundancyOf } from './redundancy.ts'
 import { checkNewSettings, createVolumes, planSettings } from './settings.ts'
 import { type FenceRequest, fence } from './sharing.ts'
 import { measureSpace, type VolumeSpace } from './snapshots/exclusive-space.ts'
-import { refuseUnrecordedSalvage } from './unrecorded-salvage.ts'
 import { type MeasureVolumes, usageOf } from './usage.ts'
 import { measuredUsage, type VolumeView, volumeView, volumeViews } from './volume-view.ts'
 
@@ -184,7 +183,6 @@ export class Volumes {
     const [state, seen] = await Promise.all([this.#cluster.state(), this.#seen()])
     const gone = absentDisks(state, seen)
     const { promotions, ...plan } = planRecovery(state, findIntactVolume(state, name), gone, seen)
-    refuseUnrecordedSalvage(state, promotions, gone)
     if (accepted !== null && accepted !== plan.plan) throw planChanged(name)
     const commands = promotions.map(one => ({ type: 'pg_promote', ...one }) as const)
     const outcomes =

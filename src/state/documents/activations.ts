@@ -2,7 +2,7 @@
 // attached volume alone, because they may belong to a guest (systemd/59-shoal.rules).
 import type { Command } from '../../data/command.ts'
 import { Collection, writeCommands, writesPerCommandMax } from '../../data/documents.ts'
-import { isUpgraded } from '../../data/level.ts'
+import { isOnlyOpened } from '../../data/level.ts'
 import type { ClusterState, VolumeRecord } from '../../data/state.ts'
 
 /** The key is the volume's ID. */
@@ -10,7 +10,7 @@ export const activations = new Collection<{ activate?: boolean }>('volume-activa
 
 /** Returns whether a host may activate what a volume holds. Below level 5, every host does. */
 export function mayActivate(state: ClusterState, volume: number): boolean {
-  return activations.get(state, `${volume}`)?.activate === true || !isUpgraded(state)
+  return activations.get(state, `${volume}`)?.activate === true || isOnlyOpened(state)
 }
 
 /** Gives the setting to the volumes that a host is using, so that its next boot still finds their content. */

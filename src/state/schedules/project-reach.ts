@@ -1,7 +1,7 @@
 // Decides into which projects and prefixes a named schedule reaches (docs/internals/access.md). A tenant
 // chooses the labels and the policies of its volumes, so those alone must not put a volume into another's
 // group or backup target. The holder of a token with only a prefix is a tenant too.
-import { isUpgraded } from '../../data/level.ts'
+import { isOnlyOpened } from '../../data/level.ts'
 import type { ApiTokenRecord, ClusterState } from '../../data/state.ts'
 import { projectLookup } from '../documents/projects.ts'
 
@@ -30,7 +30,7 @@ export function reaches(
   if (isWithinReach(state, schedule, volume.name)) return true
   if (schedule.kept_ids?.includes(volume.id)) return true
   // An upgrade must not end the protection of any volume, so the earlier rules hold until `kept_ids` is set.
-  if (isUpgraded(state) || schedule.kept_ids) return false
+  if (!isOnlyOpened(state) || schedule.kept_ids) return false
   if (schedule.project === undefined) return true
   return schedule.project === null && !projectLookup(state)(volume.name)
 }

@@ -53,7 +53,7 @@ async function prepare(net: NetCluster): Promise<string[]> {
   for (const cached of [false, true]) {
     const name = cached ? 'cached' : 'plain'
     await createVolume(api, name, volumeBytes)
-    await api.call('volume.set_cache', { params: { name }, body: { cached } })
+    await api.call('volume.set', { params: { name }, body: { cache: cached } })
     const { uri } = await exportAt(api, name, { limitMs: hangGuardMs })
     await waitUntilServed(api, name, hangGuardMs)
     const job = ['--name=prepare', ...nbd(uri), `--size=${volumeBytes}`, '--iodepth=4']

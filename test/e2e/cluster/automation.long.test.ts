@@ -116,7 +116,7 @@ test('a member stays in its cluster, and keeps its disk', async () => {
 test('each command changes something once', async () => {
   mkdirSync(inDir('nas'))
   const lines = [
-    'policy create p --copies 2 --if-absent',
+    'policy create p --replicas 2 --if-absent',
     'policy set p --iops-max 100',
     'volume create v --size 8MiB --if-absent',
     'volume set v --weight 200',
@@ -141,7 +141,7 @@ test('each command changes something once', async () => {
     'backup target remove nas --if-exists',
     `key create --recovery-file ${inDir('key')} --if-absent`,
     'cluster set --rebuild-after 1h',
-    'disk set d1 --labels fast',
+    'disk set d1 --label fast',
     'snapshot delete v@s v@none --confirm s --if-exists',
     'volume delete c --confirm c --if-exists',
     'volume purge c --confirm c --if-exists',

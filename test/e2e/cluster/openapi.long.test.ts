@@ -39,7 +39,7 @@ checks.not_a_server_error.expected-statuses = ["2xx", "4xx", "503"]
 
 # A generated volume can be larger than the disks, so that its space cannot be reserved.
 [[operations]]
-include-path = "/v1/volumes/{name}/provisioning"
+include-path = "/v1/volumes/{name}/settings"
 checks.not_a_server_error.expected-statuses = ["2xx", "4xx", "507"]
 
 # It can also exceed a generated limit on overcommitment.

@@ -61,7 +61,7 @@ export class Requests {
   }
 
   protect(isProtected: boolean) {
-    return request('volume.protect', { params: this.#params, body: { protected: isProtected } })
+    return request('volume.set', { params: this.#params, body: { protect: isProtected } })
   }
 
   rekey() {

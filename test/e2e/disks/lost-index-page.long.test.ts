@@ -61,7 +61,7 @@ test('the last replica is a source again once the damaged volume is purged', asy
   await api().call('export.delete', { params: { id: copy.id }, query: { force: true } })
   await api().call('volume.delete', { params: { name: 'copy' }, query: { purge: true } })
 
-  await demo.json('p1', 'policy', 'set', 'one', '--copies', '2')
+  await demo.json('p1', 'policy', 'set', 'one', '--replicas', '2')
   await api().call('export.delete', { params: { id: hit.id }, query: { force: true } })
   await api().call('volume.delete', { params: { name: 'hit' }, query: { purge: true } })
   await demo.waitFor('two replicas', status => !isReported(status) && status.volumes.degraded === 0)

@@ -24,7 +24,7 @@ before(test, async () => {
   await demo.up('--peers', '2', '--disk-size', '64MiB', '--no-volume')
   await tool('fallocate', '-l', '64M', image)
   disk = await demo.json('p1', 'disk', 'add', loops.attach(image), '--class', 'hdd')
-  await demo.json('p1', 'policy', 'create', 'one', '--copies', '1', '--class', 'hdd')
+  await demo.json('p1', 'policy', 'create', 'one', '--replicas', '1', '--class', 'hdd')
   await demo.json('p1', 'volume', 'create', 'v', '--size', '256MiB', '--policy', 'one')
   uri = (await demo.json<{ uri: string }>('p1', 'export', 'create', 'v')).uri
 })

@@ -62,7 +62,7 @@ test('an older copy of the disk can be wiped and added', async () => {
   const copy = join(demo.dir, 'copy')
   await tool('dd', `if=${disk.path}`, `of=${copy}`, 'bs=1M', 'iflag=direct')
   // The disk diverges from its copy with the next backup of the cluster state.
-  await demo.json('p1', 'policy', 'create', 'other', '--copies', '1')
+  await demo.json('p1', 'policy', 'create', 'other', '--replicas', '1')
   const add = () => demo.shoal('p1', 'disk', 'add', copy, '--wipe', '--confirm', copy)
   await until('the copy is added', async () => (await add()).code === 0)
 })

@@ -51,7 +51,7 @@ test('a sparse file is refused if it does not fit, and is otherwise allocated', 
 })
 
 test('the last replica serves reads without space, and its writes resume', async () => {
-  const uri = await exportNew('single', '--copies', '1', '--class', 'hdd')
+  const uri = await exportNew('single', '--replicas', '1', '--class', 'hdd')
   await io(uri, 'write -P 1 0 4M')
   await exhaust(32)
   assert.match((await demo.shoal('p1', 'doctor')).stdout, /^warn +allocation/m)
@@ -68,7 +68,7 @@ test('the last replica serves reads without space, and its writes resume', async
 })
 
 test('writes continue on the other replica, and the disk catches up later', async () => {
-  const uri = await exportNew('double', '--copies', '2')
+  const uri = await exportNew('double', '--replicas', '2')
   await exhaust(64)
   await io(uri, 'write -P 3 0 32M')
   await demo.waitFor('a degraded volume', status => isFull(status) && status.volumes.degraded > 0)

@@ -20,7 +20,7 @@ test.after(() => cluster.down())
 async function exportLocal(peer: string): Promise<string> {
   const api = cluster.api(peer)
   const { id } = (await api.call('disk.list')).find(disk => disk.peer === peer)!
-  await demo.json(peer, 'disk', 'set', `${id}`, '--labels', 'near')
+  await demo.json(peer, 'disk', 'set', `${id}`, '--label', 'near')
   await createPolicy(api, 'near', { copies: 1, pg_count: 4, labels: ['near'] })
   await createVolume(api, 'near', 64 << 20, 'near')
   await demo.json(peer, 'export', 'create', 'near', '--iscsi', '--host', 'test', '--peer', peer)

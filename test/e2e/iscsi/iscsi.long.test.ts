@@ -103,7 +103,7 @@ test('a gateway survives being fenced while it is paused with writes in flight',
   const session = await cluster.login(other.uri, initiators.a)
   assert.is(await session.write(0, 1), good)
   // The limit keeps the writes waiting at the head.
-  await cluster.api().call('volume.limit', { params: { name: 'slow' }, body: { iops_max: 1 } })
+  await cluster.api().call('volume.set', { params: { name: 'slow' }, body: { iops_max: 1 } })
   for (let block = 0; block < 32; block++) session.start(...writeCommand(block, 2))
   await session.receive()
   const pid = demo.peer(other.peer).data_pid!

@@ -32,7 +32,7 @@ for (const shared of [false, true]) {
     const params = { name: shared ? 'shared' : 'slow' }
     await createVolume(api(), params.name, 2 ** 23)
     await api().call('volume.set', { params, body: { shared } })
-    await api().call('volume.limit', { params, body: { iops_max: 50 } })
+    await api().call('volume.set', { params, body: { iops_max: 50 } })
     const { id, uri } = await exportAt(api('p2'), params.name, { limitMs: hangGuardMs })
     const socket = (await poll(
       hangGuardMs,

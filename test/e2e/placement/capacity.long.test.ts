@@ -23,7 +23,7 @@ async function diskOf(demo: DemoCluster, peer: string) {
 }
 
 async function exportNewVolume(demo: DemoCluster, copies: number): Promise<string> {
-  await demo.json('p1', 'policy', 'create', 'data', '--copies', String(copies))
+  await demo.json('p1', 'policy', 'create', 'data', '--replicas', String(copies))
   await demo.json('p1', 'volume', 'create', 'v', '--size', '1GiB', '--policy', 'data')
   return (await demo.json<{ uri: string }>('p1', 'export', 'create', 'v', '--nbd')).uri
 }
@@ -180,7 +180,7 @@ tight('a disk beyond the threshold still catches up', async () => {
 
 tight('an added replica stops too, and continues once data is discarded', async () => {
   await demo.json('p1', 'peer', 'undrain', 'p3')
-  await demo.json('p1', 'policy', 'set', 'data', '--copies', '3', '--confirm', 'data')
+  await demo.json('p1', 'policy', 'set', 'data', '--replicas', '3', '--confirm', 'data')
   await assertStops('movement_no_space')
   await io(uri, 'discard 100M 924M')
   await waitUntilRedundant()

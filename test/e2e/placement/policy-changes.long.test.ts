@@ -59,10 +59,10 @@ test('a new policy obeys its label, per-rack and locality rules', async () => {
   for (const [at, peer] of ['p1', 'p2', 'p3', 'p4', 'p5'].entries()) {
     await demo.json('p1', 'peer', 'set', peer, '--domain', `rack=r${at % 2}`)
     if (peer !== 'p5')
-      await demo.json('p1', 'disk', 'set', `${await demo.diskOf(peer)}`, '--labels', 'new')
+      await demo.json('p1', 'disk', 'set', `${await demo.diskOf(peer)}`, '--label', 'new')
   }
-  const rules = ['--max-per', 'rack=2', '--labels', 'new', '--localize', 'peer:p2']
-  await demo.json('p1', 'policy', 'create', 'ruled', '--copies', '3', ...rules)
+  const rules = ['--max-per', 'rack=2', '--label', 'new', '--localize', 'peer:p2']
+  await demo.json('p1', 'policy', 'create', 'ruled', '--replicas', '3', ...rules)
   await demo.json('p1', 'volume', 'create', 'local', '--size', '256MiB', '--policy', 'ruled')
   const check = (found: MapView, localPeer: string) => {
     for (const members of groups(found, 'ruled')) {

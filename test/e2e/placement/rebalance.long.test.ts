@@ -101,7 +101,7 @@ async function killControlOfLeader(): Promise<void> {
 
 test('the replica count can be lowered and raised again', async () => {
   const set = (copies: number) =>
-    demo.json('p1', 'policy', 'set', 'default', '--copies', `${copies}`, '--confirm', 'default')
+    demo.json('p1', 'policy', 'set', 'default', '--replicas', `${copies}`, '--confirm', 'default')
   await set(2)
   await demo.settle(settleTimeoutMs, 2, 'p1', 2)
   // This lowers `min_in_sync` from 2 to 1 while the volume is attached.

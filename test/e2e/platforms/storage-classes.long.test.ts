@@ -25,7 +25,7 @@ let limited: ApiClient
 before(test, async () => {
   await demo.up('--peers', '1', '--disk-size', '256MiB', '--no-volume')
   for (const name of ['one', 'slow']) await createPolicy(api(), name, { copies: 1, pg_count: 4 })
-  await api().call('policy.limit', { params: { name: 'slow' }, body: { iops_max: 1000 } })
+  await api().call('policy.set', { params: { name: 'slow' }, body: { iops_max: 1000 } })
   await demo.json('p1', 'key', 'create', '--recovery-file', join(demo.dir, 'recovery.key'))
   const body = { name: 'k8s', role: 'operator', prefix: 'k8s-', ttl_ms: 86_400_000 } as const
   const { token } = await api().call('token.create', { body })
@@ -120,7 +120,7 @@ test('a copy whose space cannot be reserved is deleted again', async () => {
 test('the token can lower a limit, but neither raise nor remove it', async () => {
   await create('slow', { policy: 'slow', iopsMax: '1000' })
   const limit = (iops_max: number | null) =>
-    limited.call('volume.limit', { params: { name: 'k8s-slow' }, body: { iops_max } })
+    limited.call('volume.set', { params: { name: 'k8s-slow' }, body: { iops_max } })
   assert.is((await limit(100)).limits.iops_max, 100)
   for (const value of [101, null]) await failure(limit(value), 'denied')
 })

@@ -39,7 +39,7 @@ before(test, async () => {
 test.after(() => demo.down())
 
 test('a rolled-back disk is preserved while the newer replica is down', async () => {
-  await make('pair', '--copies', '2')
+  await make('pair', '--replicas', '2')
   await write('pair', 0x11)
   await save()
   await write('pair', 0x12)
@@ -91,7 +91,7 @@ test('a corrupt last replica is rebuilt after the operator promotes a stale one'
 })
 
 test('a rolled-back last replica serves nothing until the operator accepts the loss', async () => {
-  await make('one', '--copies', '1', '--localize', 'peer:p3')
+  await make('one', '--replicas', '1', '--localize', 'peer:p3')
   await write('one', 0x21)
   await save()
   const uri = await open('one', 'p1')

@@ -17,7 +17,7 @@ let uri = ''
 let lost: Range[] = []
 before(test, async () => {
   await demo.up('--peers', '4')
-  await demo.json('p1', 'policy', 'create', 'one', '--copies', '1')
+  await demo.json('p1', 'policy', 'create', 'one', '--replicas', '1')
   await demo.waitHealthy()
   await demo.json('p1', 'volume', 'create', 'v', '--size', '64MiB', '--policy', 'one')
   uri = (await demo.json<{ uri: string }>('p1', 'export', 'create', 'v', '--nbd')).uri

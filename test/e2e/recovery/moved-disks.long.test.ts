@@ -48,7 +48,7 @@ before(test, async () => {
   const [disk, log] = [join(drives, 'sealed'), join(drives, 'log')]
   await tool('truncate', '-s', '64M', log)
   await demo.json('p3', 'disk', 'add', disk, '--size', '256MiB', '--encrypt', '--log', log)
-  await demo.json('p1', 'policy', 'create', 'single', '--copies', '1')
+  await demo.json('p1', 'policy', 'create', 'single', '--replicas', '1')
   await demo.json('p1', 'volume', 'create', 'single', '--size', '128MiB', '--policy', 'single')
   await demo.waitHealthy()
   single = (await demo.json<{ uri: string }>('p1', 'export', 'create', 'single', '--nbd')).uri

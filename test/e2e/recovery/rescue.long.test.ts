@@ -116,7 +116,7 @@ before(test, async () => {
   await demo.waitForCluster('three voters', 'p1', cluster => cluster.may_fail === 1)
   await demo.run(`key create --recovery-file ${demo.recoveryFile}`)
   await replaceDisks()
-  await demo.run('policy create three --copies 3 --groups 2')
+  await demo.run('policy create three --replicas 3 --groups 2')
   await demo.run('policy create coded --ec 2+1 --min-in-sync 2 --groups 2')
   await demo.create('rep', 24, '--policy three')
   await demo.create('ec', 24, '--policy coded')

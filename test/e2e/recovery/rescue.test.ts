@@ -22,9 +22,9 @@ let hashes: string[] = []
 before(test, async () => {
   await demo.up('--peers', '1', '--disks', '3', '--disk-size', '64MiB', '--no-volume')
   await demo.run(`key create --recovery-file ${demo.recoveryFile}`)
-  await demo.run('policy create two --copies 2 --domain disk --groups 4')
+  await demo.run('policy create two --replicas 2 --domain disk --groups 4')
   await demo.run('policy create coded --ec 2+1 --domain disk --groups 4')
-  await demo.run('policy create three --copies 3 --domain disk --groups 1')
+  await demo.run('policy create three --replicas 3 --domain disk --groups 1')
   await demo.create('rep', 4, '--policy three')
   await demo.put('rep', 0, noise(4, 8192))
   await demo.create('db', 12, '--policy coded --encrypt')

@@ -50,8 +50,8 @@ test('the survivor misses four changes', async () => {
   // The target of a move must be healthy, so it must not use the disk of the survivor.
   const disks = await demo.json<{ id: number; peer: string }[]>('p2', 'disk', 'list')
   for (const { id } of disks.filter(disk => disk.peer !== 'p1'))
-    await demo.json('p2', 'disk', 'set', String(id), '--labels', 'new')
-  await demo.json('p2', 'policy', 'create', 'two', '--copies', '2', '--labels', 'new')
+    await demo.json('p2', 'disk', 'set', String(id), '--label', 'new')
+  await demo.json('p2', 'policy', 'create', 'two', '--replicas', '2', '--label', 'new')
   await demo.waitHealthy()
   await demo.act('stop', 'p1')
 

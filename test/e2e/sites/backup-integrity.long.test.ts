@@ -267,7 +267,7 @@ test('all volumes of a target are restored with their settings, although one is 
     assert.is(await propose(site.peer('p1').dir, { ...command, volume }), 'applied')
   const daily = { every_ms: dayMs, keep: [{ period_ms: dayMs, count: 2 }] }
   await site.api.call('schedule.add', { params: { name: 'lost' }, body: daily })
-  await site.api.call('volume.set_thick', { params: { name: 'lost' }, body: { thick: true } })
+  await site.api.call('volume.set', { params: { name: 'lost' }, body: { thick: true } })
   await site.api.call('backup.schedule', { body: { volume: 'lost', target: 'whole', ...schedule } })
   for (const name of ['kept', 'lost', 'spoilt']) await site.backUp(name, 'whole')
   const settingsOf = async (name: string) => {

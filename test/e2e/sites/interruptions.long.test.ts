@@ -178,7 +178,7 @@ test('a change of policy that waits for a merge can be cancelled, and requested 
   const image = Buffer.alloc(MiB)
   await a.write('moving', image, 0, noise(6, 8192))
   await a.run('snapshot create moving@one moving@two')
-  await a.run('policy create other --copies 1')
+  await a.run('policy create other --replicas 1')
   await a.run('mirror create mv moving --to far --every 52w --wait')
   // A send keeps its snapshot from being deleted, like a job that has not stopped yet.
   const sending = await a.api.call('transfer.send', {

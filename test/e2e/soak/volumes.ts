@@ -67,8 +67,8 @@ export async function provision(run: Run): Promise<void> {
     await api.call('volume.create', { body: { ...plain, ...settings } })
   }
   const named = (name: string) => ({ params: { name } })
-  await api.call('volume.set_compression', { ...named('packed'), body: { compressed: true } })
-  await api.call('volume.limit', { ...named('limited'), body: { iops_max: 10 } })
+  await api.call('volume.set', { ...named('packed'), body: { compress: true } })
+  await api.call('volume.set', { ...named('limited'), body: { iops_max: 10 } })
   const keep = [{ period_ms: scheduleMs, count: 3 }]
   const schedule = { every_ms: scheduleMs, keep, lock_ms: null }
   await api.call('schedule.add', { ...named('scheduled'), body: schedule })

@@ -1,4 +1,4 @@
-// Upgrades two servers of release 2.0 one after the other, while a client writes to their PostgreSQL.
+// Upgrades two servers of release 3.0 one after the other, while a client writes to their PostgreSQL.
 import { mkdirSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -28,7 +28,7 @@ await isolate(() => {
   process.env.SHOAL_TEST_PROGRAM = link
 })
 
-const test = suite('an upgrade from release 2.0 under a service')
+const test = suite('an upgrade from release 3.0 under a service')
 const pair = new TwoServers((number, dir) => new NamespaceServer(number, dir), 2_000)
 const [n1, n2] = pair.servers
 const client = new DatabaseClient()

@@ -146,7 +146,7 @@ export class UpgradeSteps {
     await this.#transfer('received', far, demo)
     await this.#transfer('pair', demo, far)
     await demo.put('secret', 70, noise(70, blockBytes))
-    assert.match(await demo.on('p2', 'backup create lun --to nas', 1), 'shoal cluster upgrade')
+    await demo.on('p2', 'backup create lun --to nas --wait')
     const old = apiOf(demo.peer('p3').server)
     for (const [volume, target] of [...backupJobs, ...backupJobs]) {
       const body = { volumes: [volume], target, full: false, limit: null, freeze: false }

@@ -1,4 +1,4 @@
-// Upgrades clusters to which release 2.0 has given a tie-breaker, under verified I/O on both sides.
+// Upgrades clusters to which release 3.0 has given a tie-breaker, under verified I/O on both sides.
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -7,7 +7,7 @@ import { UpgradedCluster } from '../../helpers/cluster/upgraded-cluster.ts'
 import { previousRelease } from '../../helpers/cluster/versions.ts'
 import { until } from '../../helpers/until.ts'
 
-const test = suite('upgrade of a tie-breaker from release 2.0')
+const test = suite('upgrade of a tie-breaker from release 3.0')
 const release = previousRelease()
 let demo: UpgradedCluster
 

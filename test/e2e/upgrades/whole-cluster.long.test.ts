@@ -1,4 +1,4 @@
-// Upgrades a cluster of release 2.0 under a verified load (steps.ts).
+// Upgrades a cluster of release 3.0 under a verified load (steps.ts).
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
@@ -6,7 +6,7 @@ import { previousRelease } from '../../helpers/cluster/versions.ts'
 import { until } from '../../helpers/until.ts'
 import { UpgradeSteps } from './steps.ts'
 
-const test = suite('upgrade from release 2.0')
+const test = suite('upgrade from release 3.0')
 const steps = new UpgradeSteps(previousRelease())
 const { demo } = steps
 
@@ -16,8 +16,7 @@ test.after(() => steps.down())
 test('before the restart, the new program asks for it, unless a command is needed meanwhile', () =>
   steps.useOldDaemon())
 test('an upgraded peer works with old ones', () => steps.upgradeFirstPeer())
-test('mirrors run while the peers differ, and the old peer queues backups', () =>
-  steps.upgradeSecondPeer())
+test('mirrors and backups run while the peers differ', () => steps.upgradeSecondPeer())
 
 test('the settings are kept, and each version reads those that the other has changed', async () => {
   const settingsOf = async (name: string) =>
@@ -36,7 +35,7 @@ test('the settings are kept, and each version reads those that the other has cha
   })
 })
 
-test('a peer returns to release 2.0, and is upgraded again', () => steps.returnAndUpgrade())
+test('a peer returns to release 3.0, and is upgraded again', () => steps.returnAndUpgrade())
 test('the level is raised', () => steps.raiseLevel())
 test('the backups of the old peer are completed, and their chains continue', () =>
   steps.finishBackups())
@@ -48,9 +47,9 @@ test('the cluster recovers from a crash of all peers', async () => {
 })
 
 test('the old volumes and records work at the new level', () => steps.useOldVolumes())
-test('a site of release 2.0 changes its role in both mirrors', () => steps.reverseMirrors())
+test('a site of release 3.0 changes its role in both mirrors', () => steps.reverseMirrors())
 test('each version restores the backups of the other', () => steps.restoreBackups())
 test('all data is intact, and no client has seen an error', () => steps.verifyData())
-test('release 2.0 refuses the new level, and changes nothing', () => steps.expectRefusedReturn())
+test('release 3.0 refuses the new level, and changes nothing', () => steps.expectRefusedReturn())
 
 test.run()

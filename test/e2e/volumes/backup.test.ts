@@ -37,7 +37,7 @@ async function onVolume(volume: string, ...commands: string[]): Promise<void> {
 
 before(test, async () => {
   await demo.up('--peers', '1', '--disk-size', '256MiB', '--no-volume')
-  await demo.json('p1', 'policy', 'create', 'one', '--copies', '1', '--groups', '4')
+  await demo.json('p1', 'policy', 'create', 'one', '--replicas', '1', '--groups', '4')
   await createVolume(api(), 'src', 2 ** 24, 'one')
   await onVolume('src', 'write -P 1 0 2M')
   await demo.json('p1', 'snapshot', 'create', 'src@a')

@@ -108,11 +108,11 @@ test('a clone reports that its inherited data is not encrypted', async () => {
 
 test('neither an encrypted nor a thick volume can be compressed', async () => {
   const thick = { params: { name: 'image' }, body: { thick: true } }
-  await api().call('volume.set_thick', thick)
+  await api().call('volume.set', thick)
   for (const [name, kind] of Object.entries({ copies: 'an encrypted', image: 'a thick' })) {
     const params = { name }
     const replies = [
-      api().call('volume.set_compression', { params, body: { compressed: true } }),
+      api().call('volume.set', { params, body: { compress: true } }),
       api().call('volume.compress', { params }),
     ]
     const messages = await Promise.all(replies.map(one => one.then(String, error => error.message)))

@@ -44,7 +44,7 @@ const load = new FailoverClient({
 before(test, async () => {
   await demo.up('--peers', '7', '--disk-size', '256MiB', '--no-volume', '--timeout', '2m')
   await shoal('policy create ec --ec 4+2 --groups 16')
-  await shoal('policy create three --copies 3 --groups 16')
+  await shoal('policy create three --replicas 3 --groups 16')
   const hasVoters = async () => (await api().call('cluster.show')).voters.length === 5 || undefined
   assert.ok(await poll(hangGuardMs, 200, hasVoters))
   await demo.waitHealthy()

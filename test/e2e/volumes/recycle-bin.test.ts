@@ -52,7 +52,7 @@ test('a protected volume stays, and a purge or the expiry ends a deleted one', a
   const { id } = await api().call('volume.show', named('old'))
   await demo.json('p1', 'volume', 'set', 'old', '--protect')
   await failure(api().call('volume.delete', named('old')), 'refused')
-  await api().call('volume.protect', { ...named('old'), body: { protected: false } })
+  await api().call('volume.set', { ...named('old'), body: { protect: false } })
   await api().call('volume.delete', named('old'))
   await demo.json('p1', 'cluster', 'set', '--volume-retention', '1s')
   await api().call('volume.delete', named('db'))

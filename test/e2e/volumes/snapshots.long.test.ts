@@ -127,7 +127,7 @@ test('snapshots stay unchanged through load, kills and merges', async () => {
 test('a clone outlives its volume, and frees it by flattening', async () => {
   await demo.json('p2', 'snapshot', 'rollback', 'db@3', '--no-undo', '--confirm', 'db')
   await compare('p2', 'db', images.get('db@3')!)
-  await demo.json('p2', 'policy', 'create', 'two', '--copies', '2')
+  await demo.json('p2', 'policy', 'create', 'two', '--replicas', '2')
   await demo.json('p2', 'volume', 'clone', 'db@4', 'copy', '--policy', 'two')
   assert.match((await demo.shoal('p2', 'snapshot', 'list')).stdout, /db@4 .*iB .*iB .* copy/)
   assert.match((await demo.shoal('p2', 'volume', 'delete', 'db')).stderr, 'snapshots (3, 4)')

@@ -102,9 +102,9 @@ export function oldVersion(): string {
   return revision ? builtVersion(revision) : packageRoot
 }
 
-/** Returns release 2.0, from which a cluster is upgraded under load. It is built if necessary. */
+/** Returns release 3.0, from which a cluster is upgraded under load. It is built if necessary. */
 export function previousRelease(): Release {
-  return { level: 4, dir: builtVersion('63aebe845') }
+  return { level: 5, dir: builtVersion('25e932b4f') }
 }
 
 /** Returns release 1.2, through which clusters of the levels 1 and 2 pass. It is built if necessary. */

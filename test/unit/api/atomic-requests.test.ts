@@ -50,8 +50,8 @@ test('requests that change different parts of one record at once all take effect
     })
   await Promise.all([
     ...[set({ iops_max: 5 }), set({ bandwidth_max: 6 })],
-    api.call('policy.limit', { ...policy, body: { iops_max: 7 } }),
-    api.call('policy.limit', { ...policy, body: { bandwidth_max: 8 } }),
+    api.call('policy.set', { ...policy, body: { iops_max: 7 } }),
+    api.call('policy.set', { ...policy, body: { bandwidth_max: 8 } }),
     ...[schedule(60_000), schedule(120_000)],
     ...[cluster({ rebuild_after_ms: 9_000 }), cluster({ longest_lock_ms: 10 })],
     ...[place({ min_in_sync: 1 }), place({ failure_domain: 'disk' })],

@@ -23,8 +23,8 @@ test.before.each(async context => {
 test.after.each(context => context.fixture.close())
 
 test("a policy's default applies only to new volumes", async ({ fixture: { api } }) => {
-  const body = { compresses: true }
-  await api.call('policy.set_compression', { params: { name: 'default' }, body })
+  const body = { compress: true }
+  await api.call('policy.set', { params: { name: 'default' }, body })
   await createVolume(api, 'new', 2 ** 30)
   const settings = (await api.call('volume.list')).map(one => one.compressed)
   assert.equal(settings, [false, true])
@@ -32,7 +32,7 @@ test("a policy's default applies only to new volumes", async ({ fixture: { api }
 })
 
 test('a request is pending until each disk has finished it', async ({ fixture: { api, data } }) => {
-  await api.call('volume.set_compression', { params, body: { compressed: true } })
+  await api.call('volume.set', { params, body: { compress: true } })
   const finished = (finished_requests: number) => ({ saved_bytes: 0, finished_requests })
   const compression = { 1: finished(1), 2: finished(0) }
   data.overrides.set('volume.usage', () => ({ written_bytes: { 1: 0, 2: 0 }, compression }))
@@ -44,7 +44,7 @@ test('a request is pending until each disk has finished it', async ({ fixture: {
 test('a job waits for a busy disk that misses a query', async ({
   fixture: { api, data, cluster },
 }) => {
-  const { id } = await api.call('volume.set_compression', { params, body: { compressed: true } })
+  const { id } = await api.call('volume.set', { params, body: { compress: true } })
   const compression = onAllDisks({ saved_bytes: 0, finished_requests: 1 })
   const replies = [{ written_bytes: {} }, { written_bytes: onAllDisks(0), compression }]
   data.overrides.set('volume.usage', () => replies.shift()!)
@@ -54,7 +54,7 @@ test('a job waits for a busy disk that misses a query', async ({
 
 test("a job's last request waits until its writes are settled", async ({ fixture }) => {
   const { api, data, cluster } = fixture
-  const { id } = await api.call('volume.set_compression', { params, body: { compressed: true } })
+  const { id } = await api.call('volume.set', { params, body: { compress: true } })
   const requestsSeen: number[] = []
   data.overrides.set('volume.usage', () => {
     const finished_requests = data.state!.volumes[0]!.pack_requests

@@ -68,7 +68,7 @@ test('a setting of the peer allows that', async () => {
 test('locked data keeps its name and its replicas, even on the local socket', async () => {
   const refused = [
     'volume rename db hidden',
-    'policy set default --copies 1 --min-in-sync 1 --confirm default',
+    'policy set default --replicas 1 --min-in-sync 1 --confirm default',
     'disk remove 3 --allow-degraded --confirm 3',
     'peer remove p3 --allow-degraded --confirm p3',
   ]

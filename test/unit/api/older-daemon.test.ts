@@ -58,19 +58,6 @@ test('a command sends nothing to an older daemon, also with --if-exists', async 
   assert.equal(requests, ['GET /v1/version'])
 })
 
-test('only a daemon of release 2.0 or newer is upgraded by a restart', () => {
-  const advice = (pattern: RegExp) => (error: ShoalError) => pattern.test(error.next ?? '')
-  assert.throws(() => refuseOlderDaemon('2.0.1', '3.0.0'), advice(/systemctl restart shoal/))
-  assert.throws(() => refuseOlderDaemon('1.2.0', '3.0.0'), advice(/^(?!.*restart).*every peer/))
-})
-
-test('a reply that lacks a field is a bug only if the daemon is not older', async () => {
-  const status = async () => (await runShoal(['status', '--server', socket])).stderr
-  assert.match(await status(), 'the daemon is older than this program')
-  version = programVersion()
-  assert.match(await status(), 'this is a bug in Shoal')
-})
-
 test('a command that precedes the restart works with an older daemon', async () => {
   assert.match((await runShoal(['version', '--server', socket])).stdout, /control +1\.2\.0/)
 })

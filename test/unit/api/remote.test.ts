@@ -82,7 +82,7 @@ test('only an administrator makes a deletion final, and each attempt is recorded
   for (const attempt of [
     () => api.call('volume.delete', { params, query: { purge: true } }),
     () => api.call('volume.purge', { params }),
-    () => api.call('volume.protect', { params, body: { protected: false } }),
+    () => api.call('volume.set', { params, body: { protect: false } }),
   ]) {
     const { message } = await failure(attempt(), 'denied')
     const { actor, outcome, error } = await lastReport()

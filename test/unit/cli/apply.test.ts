@@ -99,7 +99,7 @@ test('a dump matches its cluster in both formats, and restores a changed setting
   assert.equal(await plan(dump, ...all), [])
   assert.equal(await plan(JSON.stringify({ schema_version: 1, ...document }), ...all), [])
   assert.match(dump, 'keep = "24h,7d,12mo"')
-  await fixture.api.call('volume.limit', { params: { name: 'db' }, body: { iops_max: 5 } })
+  await fixture.api.call('volume.set', { params: { name: 'db' }, body: { iops_max: 5 } })
   assert.equal(await apply(dump), ['change volume db: iops_max 5 -> "none"'])
 })
 

@@ -8,7 +8,7 @@ import { type Loop, Loops } from '../../../src/common/loop.ts'
 import { createRecordUpgrade } from '../../../src/daemon/record-upgrade.ts'
 import type { Command } from '../../../src/data/command.ts'
 import { writesPerCommandMax } from '../../../src/data/documents.ts'
-import { isUpgraded, requireUpgrade } from '../../../src/data/level.ts'
+import { hasLevel, requireLevel } from '../../../src/data/level.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { projects } from '../../../src/state/documents/projects.ts'
 import { sharesOf } from '../../../src/state/exports/shares.ts'
@@ -65,7 +65,7 @@ const unconverted = () =>
   [...projects.all(state).values()].filter(one => one.keep_deleted === undefined).length
 const refusal = () =>
   failure(
-    fixture.cluster.state().then(now => requireUpgrade(now, 'a new feature')),
+    fixture.cluster.state().then(now => requireLevel(now, newest, 'a new feature')),
     'unsupported',
   )
 
@@ -77,7 +77,7 @@ test('a new feature is refused until the upgrade, which converts the old records
   const shown = await fixture.api.call('project.list')
 
   assert.equal(await fixture.api.call('cluster.upgrade'), { was: 3, level: newest })
-  requireUpgrade(state, 'a new feature')
+  requireLevel(state, newest, 'a new feature')
   assert.is(unconverted(), 0)
   assert.equal(await fixture.api.call('project.list'), shown)
 
@@ -111,31 +111,43 @@ test('the next leader finishes the conversion, and new features wait for that', 
   fixture.data.overrides.delete('propose')
   startLeader()
   await upgrade
-  assert.equal([unconverted(), isUpgraded(state)], [0, true])
+  assert.equal([unconverted(), hasLevel(state, newest)], [0, true])
 })
 
 test('a new cluster has nothing to wait for', () => {
-  assert.ok(isUpgraded(threePeers()))
+  assert.ok(hasLevel(threePeers(), newest))
 })
 
-test('level 3 only opens: changes and incomplete lists are refused until the conversion ends', async () => {
-  const create = () =>
-    fixture.api.call('policy.create', { body: { name: 'more', copies: 2 } as never })
-  const expectRefusals = async () => {
-    for (const request of [create, () => fixture.api.call('share.list')])
-      assert.match((await failure(request(), 'unsupported')).next!, 'shoal cluster upgrade')
-    const { reasons } = await fixture.api.call('status.show')
-    assert.is(reasons.find(one => one.code === 'upgrade_unfinished')!.severity, 'warn')
-  }
-  await expectRefusals()
+test('an upgrade from level 5 repeats no earlier conversion, and refuses no change meanwhile', async () => {
+  await fixture.mutate(now => Object.assign(now, { level: 5 }))
   const upgrade = fixture.api.call('cluster.upgrade')
   await until('the level', async () => state.level === newest)
-  await expectRefusals()
+  await fixture.api.call('project.delete', { params: { name: 'new' } })
   startLeader()
   await upgrade
-  await create()
-  assert.not.match(JSON.stringify(await fixture.api.call('status.show')), 'upgrade_unfinished')
+  assert.is(unconverted(), oldProjects)
 })
+
+for (const level of [3, 4])
+  test(`level ${level} only opens: changes and incomplete lists are refused until the conversion ends`, async () => {
+    await fixture.mutate(now => Object.assign(now, { level }))
+    const create = () =>
+      fixture.api.call('policy.create', { body: { name: 'more', copies: 2 } as never })
+    const expectRefusals = async () => {
+      for (const request of [create, () => fixture.api.call('share.list')])
+        assert.match((await failure(request(), 'unsupported')).next!, 'shoal cluster upgrade')
+      const { reasons } = await fixture.api.call('status.show')
+      assert.is(reasons.find(one => one.code === 'upgrade_unfinished')!.severity, 'warn')
+    }
+    await expectRefusals()
+    const upgrade = fixture.api.call('cluster.upgrade')
+    await until('the level', async () => state.level === newest)
+    await expectRefusals()
+    startLeader()
+    await upgrade
+    await create()
+    assert.not.match(JSON.stringify(await fixture.api.call('status.show')), 'upgrade_unfinished')
+  })
 
 test('at the previous level changes work, and the status stays healthy with a reminder', async () => {
   await fixture.mutate(now => Object.assign(now, { level: newest, level_newest: newest + 1 }))

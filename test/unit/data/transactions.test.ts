@@ -112,7 +112,7 @@ function reportUsage(at: number, overcommitted_bytes: number): void {
 }
 
 test('a request whose reservation has failed can be repeated with its key', async () => {
-  const send = () => post(0, 'one', '/v1/volumes/db/provisioning', { thick: true })
+  const send = () => post(0, 'one', '/v1/volumes/db/settings', { thick: true })
   reportUsage(0, 1)
   assert.match(JSON.stringify(await send()), 'no_space')
   reportUsage(0, 0)
@@ -122,7 +122,7 @@ test('a request whose reservation has failed can be repeated with its key', asyn
 test('of two simultaneous requests that reserve space, only one changes the volume', async () => {
   for (const at of [0, 1]) reportUsage(at, 0)
   const request = { params: { name: 'db' }, body: { thick: true } }
-  const replies = await Promise.all(peers.map(one => one.api.call('volume.set_thick', request)))
+  const replies = await Promise.all(peers.map(one => one.api.call('volume.set', request)))
   assert.equal(replies.map(one => (one as { changed?: boolean }).changed).sort(), [false, true])
 })
 

@@ -9,7 +9,6 @@ import { absentDisks, type Observations } from '../../../src/data/presence.ts'
 import type { SnapshotRecord } from '../../../src/data/state.ts'
 import { recoverPolicy } from '../../../src/services/volume/policy-recovery.ts'
 import { planRecovery } from '../../../src/services/volume/recovery.ts'
-import { isUnrecordedSalvage } from '../../../src/services/volume/unrecorded-salvage.ts'
 import { volumeView } from '../../../src/services/volume/volume-view.ts'
 import { precedesAcceptedLoss } from '../../../src/state/documents/accepted-loss.ts'
 import { changeThrough } from '../../helpers/fixtures/apply-command.ts'
@@ -240,38 +239,6 @@ recovery('a recovery first records that the existing snapshots may lose data', a
   assert.ok(precedesAcceptedLoss(after, clone.id, 8))
   assert.not(precedesAcceptedLoss(after, volume.id, 9))
   assert.not(precedesAcceptedLoss(after, unaffected.id, 6))
-})
-
-/** Returns a cluster of the previous level whose first PG has the code 2+2, and has lost the `gone` disks. */
-function withLostShards(gone: number[]) {
-  const { state } = setUp([1, 2, 3, 4], [])
-  state.level = state.level_newest - 1
-  const policy = state.policies[0]!
-  policy.redundancy = { erasure: { data: 2, parity: 2 } }
-  policy.pgs = [{ ...makePg(0, [1, 2, 3, 4]), positions: [0, 1, 2, 3] }]
-  policy.pg_count = 1
-  state.disks.push({ ...state.disks[2]!, id: 4 })
-  for (const disk of state.disks) if (gone.includes(disk.id)) disk.state = 'down'
-  return state
-}
-
-recovery('the previous level needs a parity shard of every row for a salvage', () => {
-  const state = withLostShards([])
-  const promotion = { pg: { policy: 1, index: 0 }, disk: 1, expected: 1 }
-  const isRefused = (...gone: number[]) => isUnrecordedSalvage(state, promotion, new Set(gone))
-  assert.equal([isRefused(2, 4), isRefused(3, 4), isRefused(2, 3, 4)], [false, true, true])
-  state.level = state.level_newest
-  assert.not(isRefused(2, 3, 4))
-})
-
-recovery('such a salvage waits for the upgrade, unless a lost peer prevents that', async () => {
-  const state = withLostShards([2, 3, 4])
-  const cluster = { state: async () => state } as unknown as ClusterPort
-  const plan = () => recoverPolicy(cluster, nothingSeen, 'default', null)
-  assert.match(await plan().then(JSON.stringify, error => error.next), 'shoal cluster upgrade')
-  state.peers[2]!.state = 'down'
-  const { resumed, abandoned } = await plan()
-  assert.equal({ resumed, abandoned }, { resumed: 0, abandoned: 1 })
 })
 
 recovery.run()

@@ -80,7 +80,7 @@ function giveSnapshots(...all: string[]): Promise<void> {
 }
 
 function limit(snapshot_space_max: string | null) {
-  return fixture.api.call('volume.limit_space', { ...db, body: { snapshot_space_max } })
+  return fixture.api.call('volume.set', { ...db, body: { snapshot_space_max } })
 }
 
 test('layers merge unless a snapshot names the lower one, or a branch begins there', () => {
@@ -97,7 +97,7 @@ test('layers merge unless a snapshot names the lower one, or a branch begins the
 
 test('at its limit a volume loses its oldest scheduled snapshots, and no others', async () => {
   await giveSnapshots('auto1', 'manual', 'auto2', 'auto3', 'auto4')
-  await fixture.api.call('policy.limit_space', {
+  await fixture.api.call('policy.set', {
     params: { name: 'default' },
     body: { snapshot_space_max: '50%' },
   })
@@ -147,7 +147,7 @@ test('the limit on overcommitment covers every way in which volumes appear or gr
     api.call('volume.create', { body: { name, size, policy: null, block_size: 512 } })
   await create('old', GiB)
   await api.call('volume.delete', { params: { name: 'old' } })
-  await api.call('policy.limit_space', {
+  await api.call('policy.set', {
     params: { name: 'default' },
     body: { overcommit_max: 1.5 },
   })

@@ -223,7 +223,7 @@ export function protectVolumes(volumes: Identified[], isOn: boolean): Action {
         .map(name => `shoal volume set ${name} ${isOn ? '--protect' : '--no-protect'}`)
         .join('\n'),
     run: forEachVolume(volumes, isOn ? 'Protected' : 'Unprotected', (client, target) =>
-      client.call('volume.protect', { ...target, body: { protected: isOn } }),
+      client.call('volume.set', { ...target, body: { protect: isOn } }),
     ),
   }
 }

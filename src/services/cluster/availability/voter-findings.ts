@@ -3,7 +3,7 @@
 // unnecessary `cluster recover` splits the cluster.
 
 import type { Finding } from '../../../common/finding.ts'
-import { isUpgraded, levelAdvice } from '../../../data/level.ts'
+import { isOnlyOpened, levelAdvice } from '../../../data/level.ts'
 import type { Address } from '../../../data/state.ts'
 import { type ClusterState, hasMissingDisks, peerName } from '../../../data/state.ts'
 import { networksOf } from '../../../state/documents/networks.ts'
@@ -238,9 +238,9 @@ function lostLogFindings(state: ClusterState): Finding[] {
       health: 'warn' as const,
       code: 'voter_lost_log',
       message: `${peerName(state, id)} lost its consensus log: it still serves I/O, but cannot vote until it has rebuilt the log`,
-      next: isUpgraded(state)
-        ? `it does that by itself; if this persists, check that ${peerName(state, id)} runs, and its system disk`
-        : levelAdvice,
+      next: isOnlyOpened(state)
+        ? levelAdvice
+        : `it does that by itself; if this persists, check that ${peerName(state, id)} runs, and its system disk`,
     }))
 }
 

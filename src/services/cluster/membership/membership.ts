@@ -8,7 +8,7 @@ import { isOutage, ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
 import { systemRandom } from '../../../common/random.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import { isUpgraded, requireUpgrade, unfinishedUpgrade, upgrades } from '../../../data/level.ts'
+import { hasLevel, unfinishedUpgrade, upgrades } from '../../../data/level.ts'
 import type { Observations } from '../../../data/presence.ts'
 import type { RecoveredCluster, RestoredCluster } from '../../../data/protocol.ts'
 import type { Address } from '../../../data/state.ts'
@@ -128,7 +128,6 @@ export class Membership {
     grants?: GrantRecord[],
   ): Promise<{ id: string; token: string; expires_at: string; warning?: string | undefined }> {
     const { addresses, addressWarning: warning } = this.#self
-    if (count > 1) requireUpgrade(await this.#cluster.state(), 'a join token for several peers')
     const issued = await this.#cluster.data.request('cluster.token', {
       ttl_ms,
       addresses,
@@ -256,7 +255,7 @@ export class Membership {
       await cluster.change(upgrades.edit(unfinishedUpgrade, old => old ?? was + 1))
       await cluster.change({ type: 'set_cluster_level', level })
     }
-    const probe = async () => isUpgraded(await cluster.state()) || undefined
+    const probe = async () => hasLevel(await cluster.state(), level) || undefined
     if (await cluster.until(upgradeMs, probe)) return { was, level }
     throw new ShoalError('timeout', `the upgrade to cluster level ${level} has not finished`, {
       why: 'the level is raised, and the leader is still converting the old records',

@@ -1,6 +1,6 @@
 // Reminds the operator of the last step of an upgrade. Raising the level automatically would end the
 // possibility of a downgrade without the operator's consent.
-import { isOnlyOpened, isUpgraded, levelAdvice } from '../../../data/level.ts'
+import { hasLevel, isOnlyOpened, levelAdvice } from '../../../data/level.ts'
 import type { HealthSource } from '../health-source.ts'
 
 /**
@@ -8,13 +8,13 @@ import type { HealthSource } from '../health-source.ts'
  * because a rolling upgrade waits for a healthy cluster after each peer.
  */
 export const upgradeHealth: HealthSource = ({ state }) => {
-  if (isUpgraded(state)) return []
+  if (hasLevel(state, state.level_newest)) return []
   const [health, effect] = isOnlyOpened(state)
     ? ([
         'warn',
-        'changes are refused, and shares, backups and the own schedules of volumes do not run',
+        'changes are refused, and backups, schedules and the shares of level 3 do not run',
       ] as const)
-    : (['ok', 'new features are refused, and upgraded peers take no backups'] as const)
+    : (['ok', 'new features are refused'] as const)
   const message = `the upgrade to cluster level ${state.level_newest} is not finished; until then, ${effect}`
   return [{ health, code: 'upgrade_unfinished', message, next: levelAdvice }]
 }

@@ -3,7 +3,6 @@ import { checkName } from '../../../common/names.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { DocumentWrite } from '../../../data/command.ts'
 import { Collection } from '../../../data/documents.ts'
-import { requireUpgrade } from '../../../data/level.ts'
 import { type ClusterState, policyName, snapshotsOf } from '../../../data/state.ts'
 import type { Write } from '../../../data/transaction.ts'
 import { backupUsages } from '../../../state/documents/backup-records.ts'
@@ -224,7 +223,7 @@ function backupBytesOf(state: ClusterState, project: Project): Record<string, nu
 
 /**
  * Returns the writes that give a project the named limits.
- * @throws ShoalError `usage` for a default policy that it may not use; `unsupported` at the previous level.
+ * @throws ShoalError `usage` for a default policy that it may not use.
  */
 function limitWrites(
   state: ClusterState,
@@ -251,8 +250,6 @@ function limitWrites(
   const merged = { ...projectIo.get(state, project.prefix), ...Object.fromEntries(io) }
   const unusual = Object.entries(merged).filter(([, value]) => value)
   if (unusual.length === 0) return [record, projectIo.write(state, project.prefix, undefined)]
-  // The heads of the previous release would ignore the document.
-  requireUpgrade(state, 'limiting or suspending the I/O of a project')
   return [record, projectIo.write(state, project.prefix, Object.fromEntries(unusual))]
 }
 

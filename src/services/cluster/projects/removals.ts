@@ -4,7 +4,6 @@ import { hash } from 'node:crypto'
 import { type Consequences, requireConfirmation } from '../../../common/confirmation.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import { requireUpgrade } from '../../../data/level.ts'
 import { type ClusterState, isIntact, peerName, snapshotsOf } from '../../../data/state.ts'
 import { projectIo } from '../../../state/documents/project-io.ts'
 import { findProject, type Project } from '../../../state/documents/projects.ts'
@@ -45,7 +44,6 @@ export class ProjectRemovals {
     const { with_backups = false } = request
     const id = newTaskId(`remove-${name}`)
     return this.#cluster.change(state => {
-      requireUpgrade(state, 'removing a project with its volumes')
       const project = findProject(state, name)
       refuseObstacles(state, project)
       const consequences = {

@@ -6,7 +6,6 @@ import { isDriveLabel } from '../../../common/drive-labels.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { isLogLabel } from '../../../common/log-labels.ts'
 import { formatSize } from '../../../common/units.ts'
-import { requireUpgrade } from '../../../data/level.ts'
 import { availableDisks } from '../../../data/presence.ts'
 import { type ClusterState, type DiskRecord, peerName } from '../../../data/state.ts'
 import { newTaskId, startTask, tasksOfKind } from '../../../state/documents/tasks.ts'
@@ -105,7 +104,6 @@ export class DiskReplacements {
   }
 
   #check(state: ClusterState, id: number) {
-    requireUpgrade(state, 'the replacement of a disk')
     const old = state.disks.find(one => one.id === id)
     if (!old || old.state === 'out') {
       throw new ShoalError(

@@ -7,7 +7,6 @@ import type { Loop, Loops } from '../../../common/loop.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type Command, updatePeer } from '../../../data/command.ts'
 import { withDocument } from '../../../data/documents.ts'
-import { isUpgraded } from '../../../data/level.ts'
 import type { ClusterState, PeerRecord } from '../../../data/state.ts'
 import type { Decision } from '../../../data/transaction.ts'
 import { recordDrain } from '../../../state/documents/drains.ts'
@@ -62,8 +61,7 @@ export class Replacements {
       const { effects, commands } = planStart(state, name, successor)
       const [task, old] = [replacementTaskId(name), findPeer(state, name).id]
       const reply = (task_id: string | null) => () => ({ task, task_id, effects })
-      if (isDryRun || !isUpgraded(state))
-        return { writes: isDryRun ? [] : commands, reply: reply(null) }
+      if (isDryRun) return { writes: [], reply: reply(null) }
       const running = tasksOfKind<PeerReplacement>(state, 'replace').find(
         one => one.data.old === old,
       )

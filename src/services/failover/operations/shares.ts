@@ -6,7 +6,6 @@ import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
 import { systemRandom } from '../../../common/random.ts'
 import { formatSize } from '../../../common/units.ts'
-import { isUpgraded, requireUpgrade } from '../../../data/level.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
 import { type FileSystemType, sizeBytesMinOf } from '../../../filesystems/file-systems.ts'
@@ -177,7 +176,6 @@ export class Shares {
       slot: 0,
     })
     if (change.enabled) refuseIfReserved(found.state, { id: found.service.volume, name })
-    if (change.require_encryption) requireUpgrade(found.state, 'requiring encryption for a share')
     const adjust = ({ service }: Found<Share>) => {
       const { protocol } = service.settings
       return { ...protocol, share: changed(protocol, change) }
@@ -369,10 +367,8 @@ function newSettings(state: ClusterState, request: NewShare) {
   const empty = { networks: [], read_only_networks: [], squashes_root: true, users: [] }
   const root_squash = request.root_squash ? null : false
   const access = { networks, read_only_networks, remove_networks: [], root_squash }
-  // A peer of the previous release would ignore the setting, so the share then starts like an old one.
-  const encryptsByDefault = kind === 'smb' && isUpgraded(state)
+  const encryptsByDefault = kind === 'smb'
   const { privileged_ports, require_encryption = encryptsByDefault || undefined } = request
-  if (require_encryption) requireUpgrade(state, 'requiring encryption for a share')
   const options = { privileged_ports, require_encryption }
   const defaults = { file_system, ...empty, privileged_ports: kind === 'nfs' }
   const share = changed({ kind, address, share: defaults }, { ...access, ...options })

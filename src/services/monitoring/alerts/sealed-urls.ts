@@ -7,7 +7,7 @@ import type { Loop, Loops } from '../../../common/loop.ts'
 import type { Random } from '../../../common/random.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { DocumentWrite } from '../../../data/command.ts'
-import { isUpgraded } from '../../../data/level.ts'
+import { isOnlyOpened } from '../../../data/level.ts'
 import type { AlertChannel, ClusterState } from '../../../data/state.ts'
 import {
   alertSenders,
@@ -111,7 +111,7 @@ export class SealedUrls {
       return writes
     }
     if ((await decide(state)).length > 0) await this.#cluster.change(decide)
-    if (state.is_leader && isUpgraded(state)) await this.#sealOldUrl(state)
+    if (state.is_leader && !isOnlyOpened(state)) await this.#sealOldUrl(state)
   }
 
   /** Seals a URL that release 1.0 has stored in the clear. Replacing its target would drop waiting alerts. */

@@ -3,7 +3,6 @@
 
 import { ShoalError } from '../../../common/errors.ts'
 import { writeCommands } from '../../../data/documents.ts'
-import { requireUpgrade } from '../../../data/level.ts'
 import type { ClusterState, VolumeRecord } from '../../../data/state.ts'
 import { isEncrypted } from '../../../data/state.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
@@ -114,7 +113,6 @@ export class Backups {
   ): Promise<StartedBackup> {
     const { cluster, snapshots, selfId } = this.#context
     const check = (state: ClusterState) => {
-      requireUpgrade(state, 'a backup')
       const volumes = names.map(name => findVolume(state, name))
       refuseUnfit(findTarget(state, target), null)
       refuseReserved(state, volumes)
@@ -216,7 +214,6 @@ export class Backups {
         one => isMeant(one.task.data.target) && one.snapshot?.state !== 'pending',
       )
       if (backups.length === 0) {
-        requireUpgrade(state, 'cancelling a backup')
         throw new ShoalError('not_found', `no backup or restore of ${name} is running`, {
           next: 'shoal backup status',
         })

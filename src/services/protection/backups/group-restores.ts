@@ -2,7 +2,6 @@
 // restores them.
 
 import { ShoalError } from '../../../common/errors.ts'
-import { requireUpgrade } from '../../../data/level.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
 import { idleJob } from '../../../state/backup-queue.ts'
 import { startTask, taskOutcomes, taskRecords } from '../../../state/documents/tasks.ts'
@@ -147,7 +146,6 @@ export class GroupRestores {
     const pairs = members.map(({ volume, name }): [string, string] => [volume, name])
     const task = newRestoreTask(pairs, { peer: selfId()!, prefix: options.prefix }, options)
     await cluster.change(state => {
-      requireUpgrade(state, 'the restore of a group')
       return startTask(state, task)
     })
     await cluster.until(startMs, async () => {

@@ -4,7 +4,6 @@
 
 import { systemRandom } from '../../../common/random.ts'
 import type { CommandOf } from '../../../data/command.ts'
-import { isUpgraded } from '../../../data/level.ts'
 import { startTask } from '../../../state/documents/tasks.ts'
 import type { SiteContext } from '../jobs/job.ts'
 import type { Entry } from './format/catalog.ts'
@@ -96,7 +95,6 @@ export class GroupRollbacks {
     const pairs = members.map(({ volume, name }): [string, string] => [volume, name])
     const task = newRestoreTask(pairs, { peer: this.#context.selfId()!, prefix: common.prefix })
     return cluster.change(state => {
-      if (!isUpgraded(state)) return { writes: commands, reply: () => views }
       const links = commands.map(({ volume }, member) =>
         linkRestore(state, volume, { task: task.id, member }),
       )

@@ -3,7 +3,7 @@
 import { formatDuration } from '../../../common/duration.ts'
 import { type Finding, firstOfEachCode } from '../../../common/finding.ts'
 import { mutant } from '../../../common/mutants.ts'
-import { isUpgraded, levelAdvice } from '../../../data/level.ts'
+import { isOnlyOpened, levelAdvice } from '../../../data/level.ts'
 import type {
   BackupJobRecord,
   BackupTargetRecord,
@@ -90,7 +90,9 @@ function backupFinding(
     health: 'warn',
     code: 'backup_late',
     message,
-    next: isUpgraded(state) ? 'check its progress and its limit: shoal backup status' : levelAdvice,
+    next: isOnlyOpened(state)
+      ? levelAdvice
+      : 'check its progress and its limit: shoal backup status',
   }
 }
 

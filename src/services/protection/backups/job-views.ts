@@ -2,7 +2,7 @@
 
 import { nextPeriodMs } from '../../../common/calendar.ts'
 import { defaultKeepMin } from '../../../common/retention.ts'
-import { isUpgraded } from '../../../data/level.ts'
+import { isOnlyOpened } from '../../../data/level.ts'
 import type {
   BackupJobRecord,
   BackupSchedule,
@@ -165,7 +165,7 @@ export function backupJobViews(
       schedule: own && scheduleView(own),
       named_schedules: schedules.filter(one => one.owner === undefined).map(one => one.name),
       last: base && { snapshot: base.name, started_at: new Date(base.started_ms).toISOString() },
-      next_at: !isBusy && nextMs < Infinity && isUpgraded(state) ? isoTime(nextMs) : null,
+      next_at: !isBusy && nextMs < Infinity && !isOnlyOpened(state) ? isoTime(nextMs) : null,
       ...jobView(state, hasRunner ? (placement.runnerKey ?? placement.id) : null, status),
     }
   })

@@ -6,7 +6,6 @@ import { checkNewVolumeName, isSnapshotName } from '../../../common/names.ts'
 import { systemRandom } from '../../../common/random.ts'
 import type { Command, CommandOf } from '../../../data/command.ts'
 import { writeCommands } from '../../../data/documents.ts'
-import { isUpgraded } from '../../../data/level.ts'
 import type { ClusterState, RestoreSource } from '../../../data/state.ts'
 import { policyName } from '../../../data/state.ts'
 import { isRehearsing } from '../../../state/documents/cluster-restore.ts'
@@ -91,8 +90,7 @@ export class Restores {
     if (!skip_damaged) await refuseWrongContent(archive, id, chain)
     const source = { target, ...idOf(id), skips_damage: skip_damaged }
     const starter = { peer: this.#context.selfId()!, prefix: wanted.prefix, parent: wanted.parent }
-    // A peer of the previous release would not note its success.
-    const needsTask = !wanted.link && !wanted.dry_run && isUpgraded(state)
+    const needsTask = !wanted.link && !wanted.dry_run
     const task = needsTask ? newRestoreTask([[id.volume, wanted.name]], starter) : undefined
     const link = task ? { task: task.id, member: 0 } : wanted.link
     const linking: Linking = (now, volume) =>

@@ -3,7 +3,6 @@
 
 import type { Static } from 'typebox'
 import { isOutage, ShoalError, toShoalError } from '../../../common/errors.ts'
-import { requireUpgrade } from '../../../data/level.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
 import {
@@ -88,7 +87,6 @@ export class TargetRestores {
     const id = newTaskId(`restore-all-${request.target}`)
     const title = `the restore of all volumes from ${request.target}`
     await cluster.change(state => {
-      requireUpgrade(state, 'the restore of all volumes')
       const starter = { peer: selfId()!, prefix: request.prefix }
       return startTask(state, { id, kind: this.kind.name, title, data, ...starter })
     })

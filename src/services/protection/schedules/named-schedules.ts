@@ -6,7 +6,6 @@ import { checkTiming, nextPeriodMs, type Timing, timingInUtc } from '../../../co
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import { requireUpgrade } from '../../../data/level.ts'
 import { type ClusterState, isActive } from '../../../data/state.ts'
 import { findProject } from '../../../state/documents/projects.ts'
 import { findVolume } from '../../../state/lookups.ts'
@@ -28,7 +27,6 @@ import { refuseLongLock } from '../../volume/snapshots/guards.ts'
 import { choosePolicy } from '../../volume/volumes.ts'
 import { findTarget, refuseUnfit } from '../backups/targets/targets.ts'
 import { shortenedVolumes } from './losses.ts'
-import { awaitsUpgrade } from './plan.ts'
 import type { CoverageSchema } from './schemas.ts'
 import { refuseTooManySnapshots } from './snapshot-budget.ts'
 import { checkSchedules } from './volume-schedules.ts'
@@ -140,7 +138,7 @@ function viewOf(state: ClusterState, schedule: NamedSchedule, nowMs: number): Na
     project: schedule.project ?? null,
     volumes: selectedVolumes(state, schedule).map(one => one.name),
     skipped: skippedVolumes(state, schedule).map(one => one.name),
-    next_at: awaitsUpgrade(state, schedule) ? null : nextAt(schedule, nowMs),
+    next_at: nextAt(schedule, nowMs),
   }
 }
 
@@ -153,7 +151,7 @@ function ownViews(state: ClusterState, nowMs: number): NamedScheduleView[] {
     ownSchedules(state, volume.id).map((schedule): NamedScheduleView => {
       const { owner: _, volume_ids: __, ...fields } = schedule
       const names = { name: titleOf(state, schedule), only: [volume.name], volumes: [volume.name] }
-      const next_at = awaitsUpgrade(state, schedule) ? null : nextAt(fields, nowMs)
+      const next_at = nextAt(fields, nowMs)
       return { ...fields, kind: 'own', ...names, next_at }
     }),
   )
@@ -184,16 +182,15 @@ function withIds(state: ClusterState, { only, ...fields }: NewSchedule): NamedSc
 }
 
 /**
- * Returns the schedule to store in place of `old`. One of release 1.1 keeps its reach until the upgrade,
- * and any keeps the tenants' volumes that it had then, unless its replacement names a project.
+ * Returns the schedule to store in place of `old`. It keeps the tenants' volumes that `old` had when the
+ * cluster was upgraded, unless it names a project.
  */
 function withProject(
   { project = null, ...rest }: NamedSchedule,
   old?: NamedSchedule,
 ): NamedSchedule {
-  const keepsReach = old !== undefined && old.project === undefined && project === null
   const kept = project === null && old?.kept_ids && { kept_ids: old.kept_ids }
-  return keepsReach ? rest : { ...rest, project, ...kept }
+  return { ...rest, project, ...kept }
 }
 
 /** Orders the fields and the selectors, so that equal schedules have equal JSON. */
@@ -214,7 +211,6 @@ function checkSchedule(state: ClusterState, schedule: NamedSchedule): void {
   }
   if (policy !== null) choosePolicy(state, policy)
   if (schedule.project) findProject(state, schedule.project)
-  if (schedule.all_projects) requireUpgrade(state, 'a schedule for all projects')
   if (target === null) {
     refuseLongLock(state, lock_ms)
     checkSchedules([{ every_ms, keep: keep.map(one => [one.period_ms, one.count]), lock_ms }])

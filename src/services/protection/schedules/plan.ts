@@ -3,7 +3,7 @@
 
 import { nextPeriodMs, periodAt } from '../../../common/calendar.ts'
 import { keptSnapshots } from '../../../common/retention.ts'
-import { isUpgraded } from '../../../data/level.ts'
+import { isOnlyOpened } from '../../../data/level.ts'
 import type {
   BackupJobRecord,
   ClusterState,
@@ -54,15 +54,10 @@ export interface SchedulePlan {
   nextMs: number
 }
 
-/** Returns whether a schedule takes no copies until `shoal cluster upgrade`, as those of backups do. */
-export function awaitsUpgrade(state: ClusterState, { target }: { target: string | null }): boolean {
-  return target !== null && !isUpgraded(state)
-}
-
 /** Returns the work that is due at the cluster time `nowMs`. */
 export function planSchedules(state: ClusterState, nowMs: number): SchedulePlan {
   const plan: SchedulePlan = { captures: [], deletions: [], nextMs: Infinity }
-  const schedules = allSchedules(state).filter(one => !awaitsUpgrade(state, one))
+  const schedules = isOnlyOpened(state) ? [] : allSchedules(state)
   if (schedules.length === 0) return plan
   const jobs = new Map(backupJobs(state).map(job => [backupJobId(job), job]))
   const receiving = new Set(state.exports.filter(isTransferExport).map(one => one.volume))

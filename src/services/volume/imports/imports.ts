@@ -6,7 +6,6 @@ import { ShoalError } from '../../../common/errors.ts'
 import { checkName, checkNewVolumeName } from '../../../common/names.ts'
 import type { Caller } from '../../../common/roles.ts'
 import type { ImportSettings } from '../../../common/unfinished-imports.ts'
-import { requireUpgrade } from '../../../data/level.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import { redact } from '../../../images/layers.ts'
 import { checkUrl, parseChecksum } from '../../../images/staging.ts'
@@ -127,7 +126,6 @@ export class Imports {
   /** Refuses what would make the task fail later. Returns the ID of a task that does the same. */
   async #check(state: ClusterState, data: Import, caller: Caller): Promise<string | undefined> {
     const { volume: name, block_size } = data
-    requireUpgrade(state, 'an import by the daemon')
     refuseTaken(state, name)
     const running = tasksOfKind<Import>(state, 'import').find(one => one.data.volume === name)
     if (running) {

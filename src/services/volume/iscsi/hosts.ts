@@ -9,7 +9,6 @@ import { canonicalInitiator, withPrefixLength } from '../../../common/initiators
 import { checkName } from '../../../common/names.ts'
 import { nvmeKeyOf } from '../../../common/nvme-secret.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import { requireUpgrade } from '../../../data/level.ts'
 import type { ClusterState, HostChap, HostRecord } from '../../../data/state.ts'
 import type { Write } from '../../../data/transaction.ts'
 import { hostCertificateEnds } from '../../../state/documents/certificate-ends.ts'
@@ -250,7 +249,6 @@ async function newSecrets(
     throw new ShoalError('usage', 'a secret needs CHAP', { next: 'add --chap' })
   }
   const hasNqn = initiators.some(one => one.startsWith('nqn.'))
-  if (hasNqn) requireUpgrade(await cluster.state(), 'a secret for an NVMe host')
   const secret = settings.secret ?? generateSecret()
   const mutual_secret = settings.chap === 'mutual' ? generateSecret() : null
   const chap = await cluster.data.request('iscsi.seal', { secret, mutual_secret })

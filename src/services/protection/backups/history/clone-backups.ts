@@ -2,7 +2,6 @@
 // clone again (docs/internals/backups.md). `BackupWriter` and `Backups` call it.
 import { ShoalError } from '../../../../common/errors.ts'
 import { mutant } from '../../../../common/mutants.ts'
-import { isUpgraded } from '../../../../data/level.ts'
 import {
   type BackupJobRecord,
   type ClusterState,
@@ -55,7 +54,7 @@ export async function findImage(
   const state = await context.cluster.state()
   const parent = parentOf(state, clone)
   if (!parent || clone.parent!.is_flattening || clone.conversion) return undefined
-  if (!isUpgraded(state) || mayBeAltered(state, parent)) return undefined
+  if (mayBeAltered(state, parent)) return undefined
   const { volume, snapshot } = parent
   const { own } = await writtenBackups(state, archive, volume.name.split('~')[0]!, volume)
   const isSound = (one: Entry) =>
@@ -120,7 +119,7 @@ export async function checkImage(
  */
 export function imageInPool(state: ClusterState, { image }: Chain): OwnedSnapshot | undefined {
   // Any cluster has a snapshot of this ID, and a stream can give one any identity.
-  if (!image?.chain.includes(clusterTag(state.cluster_id)) || !isUpgraded(state)) return undefined
+  if (!image?.chain.includes(clusterTag(state.cluster_id))) return undefined
   const isOrigin = ({ id, identity }: SnapshotRecord) =>
     id === image.origin.id && identity === image.origin.identity
   const volume = state.volumes.find(one => isActive(one) && snapshotsOf(one).some(isOrigin))

@@ -7,7 +7,7 @@ import type { Loop, Loops } from '../../../../common/loop.ts'
 import { systemRandom } from '../../../../common/random.ts'
 import type { Command } from '../../../../data/command.ts'
 import { Collection } from '../../../../data/documents.ts'
-import { isUpgraded } from '../../../../data/level.ts'
+import { isOnlyOpened } from '../../../../data/level.ts'
 import type { BackupTargetRecord, ClusterState } from '../../../../data/state.ts'
 import { alertSenders, sealingKeys } from '../../../../state/documents/alert-urls.ts'
 import { urlOf } from '../../../../state/sites.ts'
@@ -56,12 +56,10 @@ export class TargetSecretStore {
   /** Encrypts `own`, and calls `save` as `Secrets.store` does. */
   async store(
     own: TargetSecrets,
-    save: (sealed: string, copies?: KeyCopies) => Promise<unknown>,
+    save: (sealed: string, copies: KeyCopies) => Promise<unknown>,
   ): Promise<void> {
     const { cluster, secrets } = this.#context
     const state = await cluster.state()
-    // A peer of the previous release could not open them.
-    if (!isUpgraded(state)) return secrets.store(own, save)
     const key = systemRandom.hex(32)
     const copies = await this.#copiesFor(state, key, {})
     if (Object.keys(copies).length === 0) throw noCopyError('add the target on another voter')
@@ -113,7 +111,8 @@ export class TargetSecretStore {
     for (const target of state.sites.targets) {
       const copies = copiesOf(state, target.name)
       if (copies) await this.#share(state, target.name, copies)
-      else if (isUpgraded(state) && state.voters.includes(self)) await this.#convert(state, target)
+      else if (!isOnlyOpened(state) && state.voters.includes(self))
+        await this.#convert(state, target)
     }
   }
 

@@ -5,7 +5,7 @@
 import { ShoalError, toShoalError } from '../../../../common/errors.ts'
 import { invariant } from '../../../../common/invariant.ts'
 import { mutant } from '../../../../common/mutants.ts'
-import { isUpgraded } from '../../../../data/level.ts'
+import { isOnlyOpened } from '../../../../data/level.ts'
 import {
   type BackupJobRecord,
   type BackupRun,
@@ -124,7 +124,7 @@ export class BackupWriter {
   }
 
   jobs(state: ClusterState): Job[] {
-    if (!isUpgraded(state)) return []
+    if (isOnlyOpened(state)) return []
     const reserved = reservedVolumes(state)
     const schedulesOf = backupSchedulesIn(state)
     const due = backupJobs(state).filter(

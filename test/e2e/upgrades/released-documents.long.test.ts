@@ -1,6 +1,5 @@
-// Checks that this version accepts what the guide and the man pages of release 2.0 show: their commands,
-// flags, settings, cluster files and routes. It starts no peer. What was removed is listed here, and
-// must have its step in the changelog.
+// Checks that this version accepts what the guide and the man pages of release 3.0 show: their commands,
+// flags, settings, cluster files and routes. It starts no peer.
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Command, Parser } from '@oclif/core'
@@ -13,7 +12,6 @@ import { loadCommands } from '../../../src/cli/main.ts'
 import { parseFile } from '../../../src/clients/apply/file.ts'
 import { kinds } from '../../../src/clients/apply/kinds/index.ts'
 import { packageRoot } from '../../../src/common/version.ts'
-import { section } from '../../helpers/guide.ts'
 import {
   blocksOf,
   type Example,
@@ -22,13 +20,10 @@ import {
   readPages,
 } from '../../helpers/released-documents.ts'
 
-const test = suite('the documents of release 2.0')
-const release = '63aebe845'
+const test = suite('the documents of release 3.0')
+const release = '25e932b4f'
 const pages = readPages(release, 'README.md', 'docs/operating', 'man')
 const { commands } = await loadCommands(packageRoot, 'source')
-
-const removedFlags = ['--own-socket']
-const removedRoutes = ['POST /v1/apply/lock', 'POST /v1/apply/unlock']
 
 const pageAt = (path: string) => pages.find(page => page.path === path)!
 const describe = ({ path, words }: Example) => `${path}: shoal ${words.join(' ')}`
@@ -77,7 +72,7 @@ test('every command and flag that is named still exists', () => {
   const unknown = pages.flatMap(mentionsOf).flatMap(mention => {
     const command = commandOf(mention)
     if (!command) return isTopic(mention) ? [] : [describe(mention)]
-    const known = [...spellingsOf(command), ...removedFlags, '--help']
+    const known = [...spellingsOf(command), '--help']
     const flags = mention.words.flatMap(word => /^(--[a-z][\w-]*|-\w$)/.exec(word)?.[0] ?? [])
     return flags.filter(flag => !known.includes(flag)).map(flag => `${describe(mention)}: ${flag}`)
   })
@@ -121,13 +116,8 @@ test('every route of the API still exists', () => {
   const current = routes.map(route => route.replace(/:(\w+)/g, '{$1}'))
   assert.equal(
     released.filter(route => !current.includes(route)),
-    removedRoutes,
+    [],
   )
-})
-
-test('the changelog has a step for all that was removed', () => {
-  const steps = section('CHANGELOG.md', 'Upgrading from 2.0')
-  for (const removed of [...removedFlags, ...removedRoutes]) assert.match(steps, removed)
 })
 
 test.run()
