@@ -43,6 +43,11 @@ const closedStates: readonly (string | undefined)[] = [...brokenStates, 'opening
  */
 const outOfServiceStates: readonly (string | undefined)[] = [...brokenStates, 'stalled', 'slow']
 
+/** Returns whether the owning peer keeps a store in this state out of service. */
+export function isOutOfService(storeState: string | undefined): boolean {
+  return outOfServiceStates.includes(storeState) || storeState === 'unfit'
+}
+
 function isBroken(observed: Observations, disk: number): boolean {
   return brokenStates.includes(observed.storeState(disk))
 }

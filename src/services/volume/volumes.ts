@@ -45,7 +45,9 @@ import { explainLock } from '../../state/locks.ts'
 import {
   exportsOfVolume,
   findIntactVolume,
+  findPolicy,
   findVolume,
+  policiesReadBy,
   type VolumeInState,
   volumeWithId,
 } from '../../state/lookups.ts'
@@ -64,6 +66,7 @@ import { type ListQuery, selectPage } from './listing.ts'
 import { type PolicyRecoveryView, recoverPolicy } from './policy-recovery.ts'
 import { planRecovery, type RecoveryPlan } from './recovery.ts'
 import { type RedundancyView, redundancyOf } from './redundancy.ts'
+import { AbsenceCheck } from './returning-disks.ts'
 import { checkNewSettings, createVolumes, planSettings } from './settings.ts'
 import { type FenceRequest, fence } from './sharing.ts'
 import { measureSpace, type VolumeSpace } from './snapshots/exclusive-space.ts'
@@ -94,7 +97,7 @@ export interface RecoveryView extends Omit<RecoveryPlan, 'promotions'> {
 /** The volume service. Methods that take a name throw `not_found` for an unknown volume. */
 export class Volumes {
   readonly #cluster: ClusterPort
-  readonly #seen: () => Promise<Observations>
+  readonly #absences: AbsenceCheck
   readonly #presenceOf: PresenceOf
   readonly #measure: MeasureVolumes
 
@@ -105,7 +108,7 @@ export class Volumes {
     measure: MeasureVolumes,
   ) {
     this.#cluster = cluster
-    this.#seen = seen
+    this.#absences = new AbsenceCheck(cluster, seen)
     this.#presenceOf = presenceOf
     this.#measure = measure
   }
@@ -177,10 +180,12 @@ export class Volumes {
   /**
    * Returns the recovery plan, and executes it if `accepted` is that plan's hash. The hash ensures
    * that a disk that failed after the plan was shown is not abandoned unnoticed.
-   * @throws ShoalError `conflict` if `accepted` does not match the current plan.
+   * @throws ShoalError `conflict` if `accepted` does not match the current plan; the errors of
+   *   `AbsenceCheck.confirm`.
    */
   async recover(name: string, accepted: string | null): Promise<RecoveryView> {
-    const [state, seen] = await Promise.all([this.#cluster.state(), this.#seen()])
+    const policies = (state: ClusterState) => policiesReadBy(state, findIntactVolume(state, name))
+    const { state, seen } = await this.#absences.confirm(policies)
     const gone = absentDisks(state, seen)
     const { promotions, ...plan } = planRecovery(state, findIntactVolume(state, name), gone, seen)
     if (accepted !== null && accepted !== plan.plan) throw planChanged(name)
@@ -193,7 +198,9 @@ export class Volumes {
 
   /** Recovers the offline PGs of a policy. The function `recoverPolicy` has the details. */
   async recoverPolicy(name: string, accepted: string | null): Promise<PolicyRecoveryView> {
-    return recoverPolicy(this.#cluster, await this.#seen(), name, accepted)
+    const policies = (state: ClusterState) => [findPolicy(state, name).id]
+    const { seen } = await this.#absences.confirm(policies)
+    return recoverPolicy(this.#cluster, seen, name, accepted)
   }
 
   /**

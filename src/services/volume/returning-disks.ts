@@ -1,0 +1,85 @@
+// Keeps a recovery from giving up the data on the disks of a running peer. The cluster records the return
+// of a peer or a disk late, on a busy machine by minutes, so a recorded absence is no evidence of a loss.
+// `Volumes` calls this before it plans or executes a recovery.
+import { ShoalError } from '../../common/errors.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import { absentDisks, isOutOfService, type Observations } from '../../data/presence.ts'
+import { type ClusterState, type DiskRecord, peerName, policyById } from '../../data/state.ts'
+import { livenessOf } from '../cluster/liveness.ts'
+import { diskFacts, isOffline } from './recovery.ts'
+
+/** How long to wait for a return to be recorded, or for the last answer of a stopped peer to expire. */
+const settleMs = 5_000
+
+/** The cluster state, and the observations with which a recovery may be planned. */
+interface Evidence {
+  state: ClusterState
+  seen: Observations
+}
+
+/** Asks the peers of absent disks whether they run. */
+export class AbsenceCheck {
+  readonly #cluster: ClusterPort
+  readonly #observe: () => Promise<Observations>
+
+  constructor(cluster: ClusterPort, observe: () => Promise<Observations>) {
+    this.#cluster = cluster
+    this.#observe = observe
+  }
+
+  /**
+   * Returns the evidence for a recovery of the policies that `policiesOf` names, once none of their offline
+   * PGs has a member that only seems to be absent.
+   * @throws ShoalError `busy` if such a member remains.
+   */
+  async confirm(policiesOf: (state: ClusterState) => readonly number[]): Promise<Evidence> {
+    const cluster = this.#cluster
+    let refusal: ShoalError | undefined
+    const evidence = await cluster.until(settleMs, async () => {
+      const [state, seen] = await Promise.all([cluster.state(), this.#observe()])
+      const needed = missedDisks(state, seen, policiesOf(state))
+      if (needed.length === 0) return { state, seen }
+      // Another peer may reach one that this peer cannot.
+      const paths = await cluster.data.request('net.paths', { elsewhere: true })
+      const self = seen.self ?? null
+      const { isRunning } = livenessOf(state, { self, paths, presenceOf: () => 'down' })
+      const returning = needed.find(disk => isRunning(disk.peer) && mayReturn(state, seen, disk))
+      if (!returning) return { state, seen }
+      refusal = returningError(state, returning)
+      return undefined
+    })
+    if (!evidence) throw refusal
+    return evidence
+  }
+}
+
+/** Returns the absent disks that are members of an offline PG of these policies. */
+function missedDisks(
+  state: ClusterState,
+  seen: Observations,
+  policies: readonly number[],
+): DiskRecord[] {
+  const absent = absentDisks(state, seen)
+  const facts = diskFacts(state, absent, seen)
+  const offline = policies
+    .map(id => policyById(state, id))
+    .flatMap(policy => policy.pgs.filter(pg => isOffline(pg, policy, facts)))
+  const members = new Set(offline.flatMap(pg => [...pg.members, ...pg.in_sync]))
+  return state.disks.filter(disk => absent.has(disk.id) && members.has(disk.id))
+}
+
+/** Returns whether a running peer has yet to report that it cannot use the disk. */
+function mayReturn(state: ClusterState, seen: Observations, disk: DiskRecord): boolean {
+  const store = seen.storeState(disk.id)
+  if (store !== undefined) return !isOutOfService(store)
+  // The report of a peer that is in service omits only the disks that it does not have.
+  return state.peers.some(peer => peer.id === disk.peer && peer.state === 'down')
+}
+
+function returningError(state: ClusterState, disk: DiskRecord): ShoalError {
+  const peer = peerName(state, disk.peer)
+  return new ShoalError('busy', `disk ${disk.id} is not lost: its peer ${peer} is running`, {
+    why: 'the disk is not back in service yet, and a recovery would discard its data',
+    next: `wait for it, or see what keeps it out: shoal status; to give it up anyway, stop Shoal on ${peer} first`,
+  })
+}
