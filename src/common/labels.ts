@@ -55,13 +55,17 @@ export const backupLabels = {
 export const domainLabel = 'libvirt.domain'
 
 /**
- * Returns the key of a label that marks a volume as a driver's, if it has one. Drivers have the keys
- * with a dot, such as `csi.name`, except those that Shoal gives to the operator's own volumes.
+ * Returns whether a label with this key marks a volume as a driver's. Drivers have the keys with a
+ * dot, such as `csi.name`, except those that Shoal gives to the operator's own volumes.
  */
+export function isDriverLabel(key: string): boolean {
+  const isShoals = key.startsWith('shoal.') || [serialLabel, domainLabel].includes(key)
+  return key.includes('.') && !isShoals
+}
+
+/** Returns the key of a label that marks a volume as a driver's, if it has one. */
 export function driverLabelOf(labels: Labels): string | undefined {
-  const isShoals = (key: string) =>
-    key.startsWith('shoal.') || [serialLabel, domainLabel].includes(key)
-  return Object.keys(labels).find(key => key.includes('.') && !isShoals(key))
+  return Object.keys(labels).find(isDriverLabel)
 }
 
 /** The most labels that a volume can have. */

@@ -1,9 +1,11 @@
 // The rules that every transaction of a control process passes, because the cluster state does not know
-// them: the references of documents, the claims of workloads on their volumes, and the limits of projects.
+// them: the references of documents, the claims of workloads on their volumes, the names of
+// unfinished imports, and the limits of projects.
 // They read the state within the transaction, so they also hold against requests at other peers.
 
 import type { Admission } from '../data/transaction.ts'
 import { checkProjects, isLimitedByProjects } from '../services/cluster/projects/limits.ts'
+import { refuseAwaitedNames } from '../state/awaited-names.ts'
 import { refuseIfClaimed } from '../state/exports/workloads.ts'
 import { checkReferences } from '../state/references.ts'
 
@@ -11,5 +13,6 @@ import { checkReferences } from '../state/references.ts'
 export const admission: Admission = async (state, commands) => {
   await checkReferences(state, commands)
   await refuseIfClaimed(commands, state)
+  await refuseAwaitedNames(commands, state)
   if (commands.some(isLimitedByProjects)) checkProjects(await state(), { type: 'batch', commands })
 }

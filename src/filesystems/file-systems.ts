@@ -109,7 +109,10 @@ export async function discard(device: string): Promise<void> {
   await run('blkdiscard', [device])
 }
 
-/** Reads a few bytes of a device as text. A child process does so, for the reason at `ensureDir`. */
+/**
+ * Reads a few bytes of a device as text. A child process does so, because the call blocks while the
+ * volume's I/O does, and the daemon must remain able to restore that I/O.
+ */
 export function readBytes(device: string, offset: number, length: number): Promise<string> {
   const range = [`bs=${length}`, 'count=1', `skip=${offset}`, 'iflag=skip_bytes']
   return run('dd', [`if=${device}`, ...range, 'status=none'])
@@ -199,14 +202,6 @@ export async function markedDirs(): Promise<string[]> {
 /** Unmounts `dir`, which writes its dirty data. It fails while a process uses the mount. */
 export async function unmount(dir: string): Promise<void> {
   await run('umount', [dir])
-}
-
-/**
- * Creates a directory on a mounted volume unless it exists. A child process does so, because the
- * call blocks while the volume's I/O does, and the daemon must remain able to restore that I/O.
- */
-export async function ensureDir(path: string): Promise<void> {
-  await run('mkdir', ['-p', '-m', '755', path])
 }
 
 /** Grows a mounted ext4 or XFS file system to the size of its device. Other types are skipped. */

@@ -322,6 +322,10 @@ function parseSource(source: ContentSource | null): string {
 }
 
 function refuseDifferent(volume: Volume, wanted: Wanted): void {
+  if (!(nameLabel in volume.labels)) {
+    const advice = `to use its data, create a PersistentVolume with the volumeHandle ${volume.name}`
+    throw new CsiError('ALREADY_EXISTS', `${volume.name} exists with another owner; ${advice}`)
+  }
   const { required_bytes = 0, limit_bytes = 0 } = wanted.range ?? {}
   const isEqual = {
     size: volume.size >= required_bytes && volume.size <= (limit_bytes || sizeBytesMax),

@@ -3,7 +3,7 @@
 // engine repeats Mount, and no Unmount follows a crash. A volume is therefore in use if a mount
 // table shows it in a container. The requests only cover the time until a container has started.
 import { rmdir } from 'node:fs/promises'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import type { Clock } from '../../common/clock.ts'
 import { outageCodes, ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
@@ -11,6 +11,12 @@ import type { Loop, Loops } from '../../common/loop.ts'
 import { makeDir } from '../../common/os/make-dir.ts'
 import * as fileSystems from '../../filesystems/file-systems.ts'
 import { allMounts, type MountEntry, mountAt } from '../../filesystems/mount-table.ts'
+import {
+  chooseServedDir,
+  prepareServedDir,
+  readRoot,
+  type ServedDir,
+} from '../../filesystems/served-dir.ts'
 import { hasStopped } from '../../filesystems/stopped.ts'
 import { canonicalDir, type Mounter, stoppedError } from '../mount/mounter.ts'
 import { type DockerVolume, hashedName, refuseAmbiguous } from './options.ts'
@@ -26,11 +32,6 @@ export interface ContainerMountsInit {
   loops: Loops
 }
 
-/**
- * The subdirectory of a volume that containers see. At the root, `lost+found` would make a new
- * volume look used, and Docker would not copy the image's files and owner into it.
- */
-const dataDir = 'data'
 /** How long after a Mount request a container may take to appear in a mount table. */
 export const startGraceMs = 120_000
 /**
@@ -67,7 +68,8 @@ export class ContainerMounts {
   /** Returns the directory for containers, or null if the volume is not mounted on this peer. */
   async pathOf(name: string): Promise<string | null> {
     const mounted = await this.#mountOf(name)
-    return mounted ? join(mounted.dir, dataDir) : null
+    const dir = this.#claims.get(name)?.dir
+    return mounted && dir ? join(mounted.dir, dir) : null
   }
 
   /** Returns whether the volume is mounted on this peer, but has stopped after an error. */
@@ -86,17 +88,20 @@ export class ContainerMounts {
       const { file, clock } = this.#init
       refuseAmbiguous(wanted)
       const isReady = await this.#prepare(name, volume)
-      const requests = this.#claims.get(name)?.requests ?? new Map<string, number>()
+      const earlier = this.#claims.get(name)
+      const requests = earlier?.requests ?? new Map<string, number>()
+      const claim: Claim = { volume, requests, dir: (isReady && earlier?.dir) || null }
       // The claim is saved first, so that a crash cannot leave the volume attached forever.
-      this.#claims.set(name, { volume, requests })
+      this.#claims.set(name, claim)
       this.#loop.wake(sweepMs)
       await file.save()
       if (!isReady) await this.#mountClaimed(wanted)
-      const path = join(await canonicalDir(this.#dirOf(name)), dataDir)
-      await fileSystems.ensureDir(path)
+      const mountPoint = await canonicalDir(this.#dirOf(name))
+      // The choice lasts as long as the mount, because a container that has the root can change its record.
+      claim.dir ??= await openServedDir(mountPoint, wanted)
       requests.set(id, clock.nowMs())
       await file.save()
-      return path
+      return join(mountPoint, claim.dir)
     })
   }
 
@@ -227,12 +232,15 @@ export class ContainerMounts {
   }
 
   /**
-   * Returns whether a container has the volume mounted. Containers bind its data subdirectory,
-   * whereas mounts of its root are only copies of the plugin's own.
+   * Returns whether a container has the volume mounted. The copies of the plugin's own mount in
+   * other namespaces do not count. They show the root, at a directory of the same name.
    */
   async #hasContainer(name: string, mounts: readonly MountEntry[]): Promise<boolean> {
     const own = await this.#mountOf(name)
-    return mounts.some(one => one.device === own?.device && one.root !== '/')
+    const servesRoot = this.#claims.get(name)?.dir === '.'
+    const isBound = ({ root, dir }: MountEntry) =>
+      root !== '/' || (servesRoot && basename(dir) !== hashedName(name))
+    return mounts.some(one => one.device === own?.device && isBound(one))
   }
 
   async #mountOf(name: string): Promise<MountEntry | undefined> {
@@ -258,4 +266,12 @@ export class ContainerMounts {
   #nextSweepMs(): number {
     return this.#claims.size > 0 ? sweepMs : Infinity
   }
+}
+
+/** Returns the directory of a mounted volume that containers get, and creates it if necessary. */
+async function openServedDir(mountPoint: string, volume: DockerVolume): Promise<ServedDir> {
+  const root = await readRoot(mountPoint)
+  const dir = chooseServedDir(root, !volume.is_foreign)
+  await prepareServedDir(mountPoint, root, dir, '755')
+  return dir
 }

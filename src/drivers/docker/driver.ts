@@ -21,6 +21,7 @@ import {
   defaultFs,
   fromLabel,
   fsLabel,
+  fsLabelOf,
   nameLabel,
   parseOptions,
   peerLabel,
@@ -105,7 +106,7 @@ export class VolumeDriver {
   /**
    * Creates a clone, or a volume that is formatted at its first mount. It succeeds if the volume
    * exists and matches the options.
-   * @throws ShoalError for bad options, a missing mkfs tool, or an unreachable cluster.
+   * @throws ShoalError for bad options, a missing mkfs tool, or an unreachable cluster; as `chooseVolumeName`.
    */
   async create(name: string, given: Readonly<Record<string, string>>): Promise<void> {
     checkEngineName(name)
@@ -200,7 +201,7 @@ export class VolumeDriver {
     const known = at > 0 ? this.#cached(from.slice(0, at)) : undefined
     if (known) refuseAmbiguous(known)
     const source = known ? `${known.volume}${from.slice(at)}` : from
-    const fs = findSnapshot(state, source).volume.labels[fsLabel] ?? defaultFs
+    const fs = fsLabelOf(findSnapshot(state, source).volume.labels)
     const labels = {
       [nameLabel]: name,
       [fsLabel]: fs,

@@ -4,12 +4,13 @@
 import { createHash } from 'node:crypto'
 import { checkCompressible } from '../../common/compressible.ts'
 import { ShoalError } from '../../common/errors.ts'
-import { engineNameLabel, isLabelValue } from '../../common/labels.ts'
+import { engineNameLabel, isLabelValue, type Labels } from '../../common/labels.ts'
 import { isNewVolumeName } from '../../common/names.ts'
 import { flagName, parseSettings } from '../../common/settings/table.ts'
 import { onOrOff } from '../../common/settings/values.ts'
 import { driverSettings, type VolumeSettings } from '../../common/settings/volume.ts'
 import { nearest } from '../../common/text/nearest.ts'
+import { shellQuote } from '../../common/text/shell-quote.ts'
 import { parseSize } from '../../common/units.ts'
 import { type ClusterState, isActive, peerName, policyName } from '../../data/state.ts'
 import {
@@ -25,6 +26,8 @@ import {
 export const nameLabel = engineNameLabel
 /** The label that holds the type of file system to create at the first mount. */
 export const fsLabel = 'docker.fs'
+/** The value of `fsLabel` on a clone of a volume that the plugin has neither created nor mounted. */
+const foreignFs = 'foreign'
 /** The label that holds the option `from` of a clone, which is its source. */
 export const fromLabel = 'docker.from'
 /** The label that holds the name of the peer that has mounted the volume last, or else has created it. */
@@ -62,6 +65,8 @@ export interface DockerVolume {
   id: number
   /** The other volumes that the container engine knows by the same name, if there are any. */
   rivals?: string[]
+  /** Whether something other than the plugin may have decided where its files are. */
+  is_foreign?: boolean
   size: number
   fs: FileSystemType
   policy: string
@@ -135,12 +140,30 @@ export function hashedName(name: string): string {
 }
 
 /**
- * Returns the Shoal name for a new volume of the container engine. That is the engine's name if it
- * is valid and no other kind of volume has it, or else its hash.
+ * Returns the Shoal name for a new volume of the container engine. That is the engine's name, or its
+ * hash if it is invalid, or belongs to a volume that the engine knows by another name.
+ * @throws ShoalError `exists` if a volume without the label has the name, as after an import. The
+ *   plugin does not adopt that by itself, because the engine could then delete any volume.
  */
 export function chooseVolumeName(state: ClusterState, name: string): string {
-  const isTaken = state.volumes.some(one => isActive(one) && one.name === name)
-  return isNewVolumeName(name) && !isTaken ? name : hashedName(name)
+  const candidates = isNewVolumeName(name) ? [name, hashedName(name)] : [hashedName(name)]
+  for (const candidate of candidates) {
+    const found = state.volumes.find(one => isActive(one) && one.name === candidate)
+    if (!found) return candidate
+    if (found.labels[nameLabel]) continue
+    throw new ShoalError('exists', `Shoal has a volume ${candidate} that containers do not use`, {
+      why: `a new ${name} would not have its data`,
+      next: `choose another name, or give it to containers: shoal volume label ${candidate} ${shellQuote(`${nameLabel}=${name}`)}`,
+    })
+  }
+  throw new ShoalError('exists', `volume ${hashedName(name)} already exists`, {
+    next: 'choose another name',
+  })
+}
+
+/** Returns the value of `fsLabel` that describes a volume with these labels, and its clones. */
+export function fsLabelOf(labels: Labels): string {
+  return labels[fsLabel] ?? (peerLabel in labels ? defaultFs : foreignFs)
 }
 
 /**
@@ -173,6 +196,7 @@ export function dockerVolumes(state: ClusterState): DockerVolume[] {
       name,
       volume: record.name,
       id: record.id,
+      is_foreign: fsLabelOf(record.labels) === foreignFs,
       size: record.size_bytes,
       fs: isFileSystemType(fs) ? fs : defaultFs,
       policy: policyName(state, record.policy),

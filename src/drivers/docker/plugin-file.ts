@@ -6,6 +6,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Log } from '../../common/log.ts'
 import { replaceFile } from '../../common/os/replace-file.ts'
 import type { ClusterState } from '../../data/state.ts'
+import type { ServedDir } from '../../filesystems/served-dir.ts'
 import { type DockerVolume, dockerVolumes } from './options.ts'
 
 /** A volume that the plugin has mounted or begun to mount, and must release eventually. */
@@ -14,6 +15,8 @@ export interface Claim {
   volume: string
   /** The Unix time in ms of the last Mount request, by mount ID, until its Unmount. */
   requests: Map<string, number>
+  /** The directory that containers get, or null until the volume is mounted. */
+  dir: ServedDir | null
 }
 
 /** A position in the log of a cluster. */
@@ -25,7 +28,12 @@ interface Contents {
   version: number
   position: Position | null
   volumes: DockerVolume[]
-  claims: { name: string; volume: string; requests: [id: string, atMs: number][] }[]
+  claims: {
+    name: string
+    volume: string
+    requests: [id: string, atMs: number][]
+    dir?: ServedDir | null
+  }[]
 }
 
 /**
@@ -55,8 +63,8 @@ export class PluginFile {
       if (found.version !== version) throw new Error(`unknown version ${found.version}`)
       this.#volumes = [...found.volumes]
       this.#position = found.position
-      for (const { name, volume, requests } of found.claims)
-        this.claims.set(name, { volume, requests: new Map(requests) })
+      for (const { name, volume, requests, dir = 'data' } of found.claims)
+        this.claims.set(name, { volume, requests: new Map(requests), dir })
     } catch (thrown) {
       const { code, message } = thrown as NodeJS.ErrnoException
       if (code !== 'ENOENT') log.warn({ path, why: message }, "ignored the volume plugin's file")
@@ -104,10 +112,11 @@ export class PluginFile {
   }
 
   #text(): string {
-    const claims = [...this.claims].map(([name, { volume, requests }]) => ({
+    const claims = [...this.claims].map(([name, { volume, requests, dir }]) => ({
       name,
       volume,
       requests: [...requests],
+      dir,
     }))
     const contents: Contents = { version, position: this.#position, volumes: this.#volumes, claims }
     return `${JSON.stringify(contents)}\n`

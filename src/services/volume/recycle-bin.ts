@@ -17,6 +17,7 @@ import {
   type VolumeRecord,
 } from '../../data/state.ts'
 import { volumeNamed } from '../../data/state-delta.ts'
+import { recordRename } from '../../state/documents/former-names.ts'
 import { refuseIfAttached } from '../../state/exports/held-elsewhere.ts'
 import { findVolume, recycledNamed, type VolumeInState, volumeWithId } from '../../state/lookups.ts'
 import type { Capacity } from '../cluster/capacity/capacity.ts'
@@ -113,10 +114,11 @@ export class RecycleBin {
       refuseOvercommit(state, volume.policy, volume.size_bytes)
       const labels = restoredLabels(state, volume, to)
       const restore = { type: 'restore_volume', volume: volume.id, name: to, labels } as const
+      const former = { id: volume.id, name: volume.recycled.name }
+      const renaming = to === former.name ? [] : recordRename(state, former, to)
+      const thin = { type: 'set_thick', volume: volume.id, is_thick: false } as const
       return {
-        writes: asThin
-          ? [restore, { type: 'set_thick', volume: volume.id, is_thick: false }]
-          : restore,
+        writes: [restore, ...renaming, ...(asThin ? [thin] : [])],
         reply: ({ state }) => ({ state, volume: findVolume(state, to) }),
       }
     })

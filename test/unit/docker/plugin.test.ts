@@ -6,13 +6,16 @@ import { once } from 'node:events'
 import {
   closeSync,
   existsSync,
+  mkdirSync,
   openSync,
   readdirSync,
   readFileSync,
+  rmSync,
+  symlinkSync,
   writeFileSync,
   writeSync,
 } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import type { FastifyInstance } from 'fastify'
 import { pino } from 'pino'
 import { suite } from 'uvu'
@@ -314,7 +317,7 @@ plugin('any name works, and other volumes are neither listed nor removed', async
   await volumes.fixture.api.call('volume.create', { body })
   await ok('Remove', { Name: 'db' })
   assert.equal(await ok('List', {}), { Volumes: [] })
-  const names = ['db', 'DB', 'Db', 'f'.repeat(64), '../x y']
+  const names = ['DB', 'Db', 'f'.repeat(64), '../x y']
   for (const name of [...names, 'DB']) await create(name)
   const { Volumes } = await ok('List', {})
   assert.equal(
@@ -325,6 +328,75 @@ plugin('any name works, and other volumes are neither listed nor removed', async
   assert.match(Mountpoint, /\/mounts\/[^/]+\/data$/)
   for (const Name of names) await ok('Remove', { Name })
   assert.is(volumes.record('db').state, 'active')
+})
+
+/** Gives the volume `name` an ext4 with these files, as an import or `shoal mount` would. */
+function fill(name: string, files: string[]): void {
+  const tree = join(volumes.fixture.dir, 'tree')
+  rmSync(tree, { recursive: true, force: true })
+  for (const file of files) {
+    mkdirSync(dirname(join(tree, file)), { recursive: true })
+    if (file.endsWith('/')) mkdirSync(join(tree, file))
+    else writeFileSync(join(tree, file), '')
+  }
+  execFileSync('mkfs.ext4', ['-qF', '-d', tree, volumes.fileOf(name)])
+}
+
+async function createPlain(name: string, labels: Record<string, string>): Promise<void> {
+  const body = { name, size: 2 ** 25, policy: null, block_size: 512 as const, labels }
+  await volumes.fixture.api.call('volume.create', { body })
+}
+
+const layouts: [title: string, files: string[], labels: Record<string, string>][] = [
+  ['in the root', ['wanted'], {}],
+  ['beside a directory data', ['wanted', 'data/table'], {}],
+  ['in data, as in a copy of its own volume', ['data/wanted'], {}],
+  ['in the data of a share', ['data/wanted', `server-${'a'.repeat(32)}/`], {}],
+  ['in data, which release 3.0 has served', ['data/wanted', 'notes'], { 'docker.peer': 'p1' }],
+  ['beside the empty data of release 3.0', ['wanted', 'data/'], { 'docker.peer': 'p1' }],
+]
+for (const [title, files, labels] of layouts) {
+  plugin(`a container always gets files that are ${title}`, async () => {
+    await createPlain('db', { 'docker.name': 'db', ...labels })
+    fill('db', files)
+    const path = await mount('a')
+    assert.ok(existsSync(join(path, 'wanted')))
+    mkdirSync(join(path, 'data/new'), { recursive: true })
+    await unmount('a')
+    assert.is(await mount('b'), path)
+  })
+}
+
+plugin("a clone of another driver's volume serves its root", async () => {
+  await createPlain('service', {})
+  const body = { snapshots: ['service@s'], keep_ms: null, lock_ms: null, freeze: false }
+  await volumes.fixture.api.call('snapshot.create', { body })
+  await ok('Create', { Name: 'db', Opts: { from: 'service@s' } })
+  fill('db', ['wanted', 'data/table'])
+  const path = await mount('a')
+  assert.ok(existsSync(join(path, 'wanted')))
+
+  const stop = await startContainer(path)
+  await app.close()
+  startPlugin()
+  expireRequests()
+  await sweepTwice()
+  assert.is((await ok('Path', { Name: 'db' })).Mountpoint, path)
+  await stop()
+  await sweepTwice()
+  assert.is(holder(), null)
+})
+
+plugin('a link in place of data is never served', async () => {
+  await createPlain('db', { 'docker.name': 'db' })
+  fill('db', ['wanted'])
+  const root = await mount('a')
+  rmSync(join(root, '.shoal-serves-root'))
+  writeFileSync(join(root, '.shoal-serves-data'), '')
+  symlinkSync(volumes.fixture.dir, join(root, 'data'))
+  assert.is(await mount('a'), root)
+  await unmount('a')
+  assert.match(await refused('Mount', { Name: 'db', ID: 'a' }), 'symbolic link')
 })
 
 plugin('the option from creates a clone, once', async () => {

@@ -21,12 +21,23 @@ test('a link in place of the data directory is not served', async () => {
   assert.match(await new ShareVolume(dir, own).createDirs().then(String, String), 'symbolic link')
 })
 
+test('a volume whose files are in its root is not served as an empty share', async () => {
+  mkdirSync(join(dir, 'reports'))
+  assert.match(await new ShareVolume(dir, own).createDirs().then(String, String), 'would be empty')
+  assert.equal(readdirSync(dir), ['reports'])
+})
+
 test('the state of a former share is removed, and nothing else', async () => {
   const kept = [`data/server-${former}`, `server-${own}/client`, 'server-backup/files']
   for (const path of [...kept, `server-${former}/client`])
     mkdirSync(join(dir, path), { recursive: true })
   await new ShareVolume(dir, own).createDirs()
-  assert.equal(readdirSync(dir).sort(), ['data', `server-${own}`, 'server-backup'])
+  assert.equal(readdirSync(dir).sort(), [
+    '.shoal-serves-data',
+    'data',
+    `server-${own}`,
+    'server-backup',
+  ])
   for (const path of kept) assert.ok(statSync(join(dir, path)).isDirectory())
 })
 

@@ -183,10 +183,11 @@ async function risksOf(current: Volume, changes: Volume, context: Context): Prom
 async function recycledRisk(context: Context, name: string): Promise<string | undefined> {
   if (!recycled.has(context)) {
     // A token with a prefix may not list the recycle bin.
-    recycled.set(
-      context,
-      context.api.call('volume.list_deleted').catch(() => []),
-    )
+    const deleted = context.api.call('volume.list_deleted').catch(thrown => {
+      if (thrown instanceof ShoalError && thrown.code === 'denied') return []
+      throw thrown
+    })
+    recycled.set(context, deleted)
   }
   if (!(await recycled.get(context)!).some(one => one.former_name === name)) return undefined
   return `create ${name} empty, although the data of an earlier ${name} is in the recycle bin (shoal volume list --deleted)`

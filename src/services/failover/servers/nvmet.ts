@@ -95,7 +95,7 @@ export class Subsystem {
     return writeFile(join(this.#namespace, 'revalidate_size'), '1')
   }
 
-  /** A child process writes, for the reason at `ensureDir`. */
+  /** A child process writes, for the reason at `readBytes`. */
   async #writeBlocking(name: string, value: string): Promise<void> {
     await run('tee', [join(this.#namespace, name)], 0, Buffer.from(value))
     await requireAttribute(this.#namespace, name, value)

@@ -4,11 +4,14 @@ import { join } from 'node:path'
 import { ShoalError } from '../../../common/errors.ts'
 import { run } from '../../../filesystems/file-systems.ts'
 import { mountAt } from '../../../filesystems/mount-table.ts'
+import {
+  anyShareStateDir,
+  prepareServedDir,
+  type RootContent,
+  readRoot,
+} from '../../../filesystems/served-dir.ts'
 import { hasStopped, stoppedText } from '../../../filesystems/stopped.ts'
 import type { VolumeMounter } from '../../../filesystems/volume-mounter.ts'
-
-/** Matches the state directory of any share, as a pattern for find(1). */
-const anyStateDir = `server-${'[0-9a-f]'.repeat(32)}`
 
 /** Owns the directories on the volume of one share. */
 export class ShareVolume {
@@ -27,9 +30,12 @@ export class ShareVolume {
 
   /**
    * Creates the directories. Child processes do so, because they wait for the volume's I/O.
-   * @throws ShoalError `refused` if `data` is a symbolic link; `io` or `no_space` if a tool fails.
+   * @throws ShoalError `refused` if `data` is a symbolic link, or the files are in the root; `io` or
+   *   `no_space` if a tool fails.
    */
   async createDirs(): Promise<void> {
+    const root = await readRoot(this.mountPoint)
+    refuseFilesInRoot(root)
     // The state of a former share is useless, and a full file system needs its blocks for the new one.
     const former = [
       '-maxdepth',
@@ -37,20 +43,14 @@ export class ShareVolume {
       '-type',
       'd',
       '-name',
-      anyStateDir,
+      anyShareStateDir,
       '!',
       '-path',
       this.stateDir,
     ]
     await run('find', [this.mountPoint, ...former, '-exec', 'rm', '-r', '{}', '+'])
     // Any user may create files at first, as in /tmp. An existing directory keeps its mode.
-    await run('mkdir', ['-p', '-m', '1777', this.dataDir])
-    // A former user of the volume may have left a link, through which Samba would serve this peer's files.
-    if ((await run('stat', ['-c', '%F', this.dataDir])).trim() !== 'directory')
-      throw new ShoalError(
-        'refused',
-        '"data" on the volume is a symbolic link; make it a directory',
-      )
+    await prepareServedDir(this.mountPoint, root, 'data', '1777')
     await run('mkdir', ['-p', '-m', '700', this.stateDir])
   }
 
@@ -59,6 +59,17 @@ export class ShareVolume {
     if (!(await mountAt(this.mountPoint))) return 'its file system has been unmounted'
     return whyStopped(this.mountPoint)
   }
+}
+
+/** A share cannot serve the root, because its clients would then reach the server's state. */
+function refuseFilesInRoot({ recorded, data, hasOthers }: RootContent): void {
+  const areInRoot = recorded === null ? data === 'absent' && hasOthers : recorded === '.'
+  if (!areInRoot) return
+  throw new ShoalError(
+    'refused',
+    'the files of the volume are not in its directory "data", so the share would be empty; ' +
+      'mount it with "shoal mount", and move everything but lost+found there',
+  )
 }
 
 /** Returns the remedy if the file system at `mountPoint` has stopped after an error, or null. */

@@ -2,6 +2,8 @@
 
 import { defaults } from '../../../../common/defaults.ts'
 import { ShoalError } from '../../../../common/errors.ts'
+import { engineNameLabel, isDriverLabel, isLabelValue } from '../../../../common/labels.ts'
+import { isName } from '../../../../common/names.ts'
 import { givenSettings, pickSettings } from '../../../../common/settings/table.ts'
 import { type VolumeSettings, volumeSettings } from '../../../../common/settings/volume.ts'
 import type { Command } from '../../../../data/command.ts'
@@ -15,6 +17,7 @@ import {
   type ScheduleRecord,
   type VolumeRecord,
 } from '../../../../data/state.ts'
+import { projects } from '../../../../state/documents/projects.ts'
 import { type NamedSchedule, scheduleWrites } from '../../../../state/schedules/records.ts'
 import {
   ownBackupSchedule,
@@ -46,11 +49,8 @@ export const withheldSchedules = new Collection<NamedSchedule>('withheld-schedul
 const intervalMsMin = 1_000
 const listLengthMax = 8
 
-/**
- * Matches the labels by which a driver finds its volume. A copy under another name must not have
- * them.
- */
-const driverLabel = /^(csi|docker|libvirt|shoal)\./
+/** Matches the labels that identify one volume. A copy under another name must not have them. */
+const identifyingLabel = /^(csi|docker|libvirt|pve|shoal)\./
 
 /** Returns the settings of a volume, or undefined if all are the defaults. */
 export function settingsOf(
@@ -94,6 +94,38 @@ export interface Restored {
   isRehearsal: boolean
 }
 
+/** A request for a restore. `prefix` is that of the caller's token. */
+interface RestoreOrigin {
+  name: string
+  source: { target: string; volume: string }
+  prefix: string | null
+}
+
+/**
+ * Returns what a restored volume gets even without `--with-settings`. Without compression, it may not
+ * fit where the original did. Under the original's name, it also gets the labels by which a driver
+ * finds it, because that driver would otherwise create an empty one.
+ */
+export function essentialSettings(
+  state: ClusterState,
+  saved: SavedSettings,
+  { name, source, prefix }: RestoreOrigin,
+): SavedSettings {
+  // A project can forge a manifest in its own target, and may not choose the volume of a container.
+  const isOfProject =
+    prefix !== null ||
+    projects
+      .all(state)
+      .values()
+      .some(one => one.targets?.includes(source.target) && name.startsWith(one.prefix))
+  const isKept = ([key, value]: [string, unknown]): boolean => {
+    const isValid = isName(key) && typeof value === 'string' && isLabelValue(value)
+    return isValid && isDriverLabel(key) && !(isOfProject && key === engineNameLabel)
+  }
+  const labels = name === source.volume ? Object.entries(saved.labels ?? {}).filter(isKept) : []
+  return { ...(saved.compressed && { compressed: true }), labels: Object.fromEntries(labels) }
+}
+
 /** Returns the saved values of the table. Those that this version does not know are ignored. */
 export function restoredSettings(saved: SavedSettings, { isEncrypted }: Restored) {
   const compress = isEncrypted ? undefined : saved.compressed
@@ -114,7 +146,7 @@ export function labelAndScheduleCommands(
 ): Command[] {
   checkSavedSchedules(saved)
   const labels = Object.entries(saved.labels ?? {}).filter(
-    ([key]) => name === original || !driverLabel.test(key),
+    ([key]) => name === original || !identifyingLabel.test(key),
   )
   const commands: Command[] = []
   if (labels.length > 0)
