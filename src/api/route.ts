@@ -13,14 +13,11 @@ import { audited } from './access/audit.ts'
 import type { PeerChoice } from './access/forward.ts'
 import { refuseChangeAtOldLevel, refuseQueryAtOldLevel } from './access/old-level.ts'
 import { requireWithinProject } from './access/project-scope.ts'
+import { withProjectView } from './access/project-view.ts'
 import { throwIfTokenEnded } from './access/request-signal.ts'
 import { refuseOnRestrictedClient } from './access/restricted-client.ts'
 import { acceptsIfId, type NamingRequest, subjectsOf } from './access/scope.ts'
-import {
-  hideForeignRelatives,
-  refuseSchedulingLabels,
-  refuseSelectingLabels,
-} from './access/scope-leaks.ts'
+import { refuseSchedulingLabels, refuseSelectingLabels } from './access/scope-leaks.ts'
 import { coerce } from './coerce.ts'
 import { type Endpoint, keyHeader, parseEndpoint, risksHeader, shownHeader } from './endpoints.ts'
 import { RepeatedRequests } from './repeated-requests.ts'
@@ -228,7 +225,7 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
           const result = await (isChange
             ? runChange(route, input, request, repeated)
             : runQuery(route, input))
-          return hideForeignRelatives(caller, result ?? null)
+          return result ?? null
         } catch (thrown) {
           // The error of interrupted work does not name the cause.
           throwIfTokenEnded(request)
@@ -240,7 +237,8 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
 }
 
 /** Returns a route with the parameters and fields that all routes of its kind have. */
-export function servedForm(name: string, route: Route): Route {
+export function servedForm(name: string, declared: Route): Route {
+  const route = withProjectView(name, declared)
   if (parseEndpoint(route.endpoint).method === 'GET') return withPages(route)
   const guarded = acceptsIfId(name) ? withIfId(route) : route
   return route.isReadOnly ? guarded : withChanged(guarded)

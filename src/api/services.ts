@@ -130,7 +130,7 @@ export interface Services extends FloatingOperations {
   conversions: Conversions
   flattens: Flattens
   snapshots: Snapshots
-  freezer: Pick<Freezer, 'start' | 'thawLeftovers'>
+  freezer: Pick<Freezer, 'start' | 'thawLeftovers' | 'haveCommonGuest'>
   schedules: Schedules
   clusterFiles: ClusterFiles
   transfers: Transfers

@@ -175,7 +175,7 @@ export class Control {
     const machineFindings = (): MachineFinding[] =>
       [this.#machine, services.exports, ...watches].flatMap(one => one?.findings() ?? [])
     const services: Services = buildServices({
-      dumpCluster: () => dumpCluster(this.#apiSocket),
+      dumpCluster: excerpt => dumpCluster(this.#apiSocket, excerpt),
       restoreCluster: (...args) => restoreCluster(this.#apiSocket, ...args),
       ...this.#init,
       grownSizes: () => this.#drives?.grownSizes ?? [],

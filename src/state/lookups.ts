@@ -154,7 +154,12 @@ function bisect(volumes: VolumeRecord[], id: number): VolumeRecord | undefined {
 export function findPolicy(state: ClusterState, name: string): PolicyRecord {
   const policy = state.policies.find(one => one.name === name)
   if (policy) return policy
-  throw new ShoalError('not_found', `policy ${name} does not exist`, {
+  throw unknownPolicy(name)
+}
+
+/** Returns the error for a policy that does not exist, or that the caller may not see. */
+export function unknownPolicy(name: string): ShoalError {
+  return new ShoalError('not_found', `policy ${name} does not exist`, {
     next: 'list the policies: shoal policy list',
     data: { concerns: 'policy' },
   })

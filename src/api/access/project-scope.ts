@@ -1,9 +1,11 @@
 // Checks a request of a token with a prefix against what its project permits: the images that it may clone,
-// its backup targets and its transfers (docs/internals/access.md). `register` applies it to every route.
+// its backup targets, its transfers and its guests (docs/internals/access.md). `register` applies it to every route.
 import { ShoalError } from '../../common/errors.ts'
 import type { Caller } from '../../common/roles.ts'
-import type { ClusterState } from '../../data/state.ts'
-import type { JobScope } from '../../services/protection/backups/job-scope.ts'
+import { type ClusterState, isAttached } from '../../data/state.ts'
+import { volumeNamed } from '../../data/state-delta.ts'
+import { type JobScope, scheduledBackupError } from '../../services/protection/backups/job-scope.ts'
+import { backupsOfVolume } from '../../state/backup-queue.ts'
 import { projectIo } from '../../state/documents/project-io.ts'
 import { findProject, type Project, projectOfToken } from '../../state/documents/projects.ts'
 import { transferOf } from '../../state/exports/transfer-exports.ts'
@@ -55,6 +57,8 @@ export async function requireWithinProject(
   if (target !== undefined) requireTarget(project, target)
   if (operation.startsWith('transfer.'))
     checkTransfer({ caller, project }, state, request.params.id)
+  if (operation === 'snapshot.delete') refuseScheduledBackups(state, names)
+  if (request.body?.freeze) await requireOwnGuests({ services, caller }, state, names)
 }
 
 /**
@@ -85,7 +89,33 @@ export function withTenantRoom<T>(
 export async function jobScopeOf(services: Services, caller: Caller): Promise<JobScope> {
   if (caller.prefix === null) return () => true
   const project = projectOfToken(await services.cluster.state(), caller.prefix)
-  return (volume, target) => isInScope(caller, volume) && (project.targets ?? []).includes(target)
+  return (volume, target, isScheduled = false) =>
+    isInScope(caller, volume) && (project.targets ?? []).includes(target) && !isScheduled
+}
+
+/** Deleting the snapshot of a backup that waits in the queue would cancel that backup. */
+function refuseScheduledBackups(state: ClusterState, snapshots: readonly string[]): void {
+  for (const [owner = '', snapshot] of snapshots.map(name => name.split('@'))) {
+    const volume = volumeNamed(state, owner)
+    const backups = volume ? backupsOfVolume(state, volume.id) : []
+    if (backups.some(one => one.task.is_automatic && one.snapshot?.name === snapshot))
+      throw scheduledBackupError(owner)
+  }
+}
+
+/** A freeze stops the writes to all disks of a guest, so all of its volumes must be the caller's. */
+async function requireOwnGuests(
+  { services, caller }: { services: Services; caller: Caller },
+  state: ClusterState,
+  names: readonly string[],
+): Promise<void> {
+  const own = names.flatMap(name => volumeNamed(state, name) ?? [])
+  const others = state.volumes.filter(one => isAttached(one) && !isInScope(caller, one.name))
+  if (!(await services.freezer.haveCommonGuest(own, others))) return
+  throw new ShoalError('denied', 'freezing this guest is not allowed with this token', {
+    why: `it also uses a volume whose name does not begin with ${caller.prefix}`,
+    next: 'omit --freeze, or use a token without a prefix',
+  })
 }
 
 function isImage({ images = [] }: Project, state: ClusterState, name: string): boolean {

@@ -20,6 +20,7 @@ export interface NamingRequest {
     hosts: string[]
     read_only_hosts: string[]
     remove_hosts: string[]
+    freeze?: boolean
   }
 }
 

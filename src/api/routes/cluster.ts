@@ -5,7 +5,6 @@ import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
-import type { Caller } from '../../common/roles.ts'
 import { checkLayers, refuseNewerData } from '../../disk/newer-data.ts'
 import {
   AddressWarning,
@@ -18,7 +17,6 @@ import { toGrants } from '../../services/cluster/projects/grant-names.ts'
 import { withReplacement } from '../../services/cluster/replacement/replacements.ts'
 import { StartedReplacementSchema } from '../../services/cluster/replacement/schemas.ts'
 import { PeerSchema } from '../../services/cluster/schemas.ts'
-import type { PeerView } from '../../services/cluster/views.ts'
 import { joinCountMax } from '../../state/documents/join-counts.ts'
 import { networksOf } from '../../state/documents/networks.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
@@ -158,14 +156,6 @@ const LongestLockMs = OrNull(Type.Integer({ minimum: 0, maximum: 3_155_760_000_0
 const GrantedNames = Default(Type.Array(Name, { maxItems: 256 }), [])
 
 const ByName = Type.Object({ name: Name })
-
-/**
- * Returns a peer as the caller may see it. For a token that is limited to a name prefix, the peer's
- * grants are hidden, because they name other projects and volumes.
- */
-function shownTo({ prefix }: Caller, peer: PeerView): PeerView {
-  return prefix !== null && peer.grants ? { ...peer, grants: [] } : peer
-}
 
 /** The `cluster.*` and `peer.*` routes. */
 export const clusterRoutes = {
@@ -428,17 +418,14 @@ export const clusterRoutes = {
       }),
       reply: Type.Array(PeerSchema),
     },
-    async ({ services: { peers }, query, caller }) =>
-      (await (query.changes ? peers.listWithChanges() : peers.list())).map(one =>
-        shownTo(caller, one),
-      ),
+    ({ services: { peers }, query }) => (query.changes ? peers.listWithChanges() : peers.list()),
   ),
   'peer.show': define(
     { endpoint: 'GET /v1/peers/:name', summary: 'Show a peer', params: ByName, reply: PeerSchema },
-    async ({ services, caller, params }) => {
+    async ({ services, params }) => {
       // Such a peer may hear of a new grant seconds later, and a kubelet asks only once.
       if (await services.isRestricted()) await services.cluster.tryCatchUp()
-      return shownTo(caller, await services.peers.show(params.name))
+      return services.peers.show(params.name)
     },
   ),
   'peer.set_access': define(

@@ -13,11 +13,13 @@ type Disk = Capacity['disks'][number]
 export function formatCapacity(capacity: Capacity, isExact: boolean): string {
   const { raw, policies, projects, disks, recycle_bin: bin } = capacity
   const size = (bytes: number) => formatSizeCell(bytes, isExact)
+  // A project's token gets space, but no disks.
+  const seesDisks = disks.length > 0 || (raw.total === 0 && projects.length === 0)
+  const rawLine = `raw: ${size(raw.used)} of ${size(raw.total)} used on live disks`
   return [
     renderTable(policies, policyColumns(isExact, policies.some(hasCompressedData))),
     ...(projects.length > 0 ? [renderTable(projects, projectColumns(isExact))] : []),
-    renderTable(disks, diskColumns(isExact)),
-    `raw: ${size(raw.used)} of ${size(raw.total)} used on live disks`,
+    ...(seesDisks ? [renderTable(disks, diskColumns(isExact)), rawLine] : []),
     ...(bin.volumes > 0 ? [formatRecycleBin(bin, size)] : []),
   ].join('\n\n')
 }
@@ -35,7 +37,7 @@ function formatRecycleBin(
 export function formatAvailable(policy: Pick<Policy, 'available' | 'limited_by'>): string {
   const { available, limited_by: limit } = policy
   if (available === null) return 'unknown: a disk has not reported its usage'
-  if (limit === null) return 'none: no live disks'
+  if (limit === null) return available > 0 ? formatSize(available) : 'none'
   const disk = `disk ${limit.disk} on ${limit.peer} (${formatFill(limit.fill)} full)`
   return `${formatSize(available)}, limited by ${disk}`
 }
@@ -103,7 +105,7 @@ function formatPeerLoss({ peer_loss: { outcome, peer } }: Policy): string {
     repairable: 'repairable',
     unknown: 'unknown',
     no_spare_domain: 'no spare failure domain',
-    no_space: `no space to rebuild ${peer}`,
+    no_space: `no space to rebuild ${peer ?? 'a peer'}`,
     no_redundancy: 'loses data',
   }
   return texts[outcome]

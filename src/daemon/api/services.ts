@@ -119,7 +119,7 @@ export interface ServicesInit extends StatusInit {
    * Returns the cluster's configuration as `shoal cluster dump` prints it, so that backups can save
    * it.
    */
-  dumpCluster?: () => Promise<object>
+  dumpCluster?: SiteContext['dumpCluster']
   restoreCluster?: SiteContext['restoreCluster']
   /** Stops this daemon, for `shoal cluster stop`. */
   stopDaemon: () => void

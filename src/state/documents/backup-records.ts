@@ -61,6 +61,8 @@ export interface Upkeep {
   saved_ms?: number
   /** The digest of the schedules, verifications and mirrors in that configuration. */
   saved_digest?: string
+  /** Set once a project could use the target, which then gets only an excerpt of the configuration. */
+  is_of_projects?: true
   error?: JobError
 }
 

@@ -2,7 +2,6 @@
 // freeze and deleted after the thaw, so one that stays names a guest or a mount that has yet to be thawed.
 import { Collection } from '../../data/documents.ts'
 import type { ClusterState, VolumeRecord } from '../../data/state.ts'
-import { isRestricted } from '../grants.ts'
 
 /** A freeze whose thaw has not been confirmed. */
 export interface Freeze {
@@ -16,7 +15,7 @@ export interface Freeze {
 export const freezes = new Collection<Freeze>('freeze')
 
 /**
- * Returns the peer that must end a freeze: the one that has the volume now, or without such a member the
+ * Returns the peer that must end a freeze: the one that has the volume now, or without one the
  * leader. It is null during a live migration, because the guest may be on either side.
  */
 export function thawerOf(
@@ -25,6 +24,6 @@ export function thawerOf(
   { peer }: Freeze,
 ): number | null {
   if (volume.is_handing_over) return null
-  const holders = volume.attachments.map(one => one.peer).filter(id => !isRestricted(state, id))
+  const holders = volume.attachments.map(one => one.peer)
   return holders.includes(peer) ? peer : (holders[0] ?? state.leader)
 }

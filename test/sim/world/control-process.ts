@@ -63,7 +63,9 @@ export class ControlProcess extends Process {
       gossip: noGossip,
       stopDaemon: () => undefined,
       connect: (address, limitMs) => remoteClient(this, address, limitMs),
-      ...(world.savesConfigurations && { dumpCluster: () => dumpCluster(paths.apiSocket) }),
+      ...(world.savesConfigurations && {
+        dumpCluster: excerpt => dumpCluster(paths.apiSocket, excerpt),
+      }),
       restoreCluster: (...args) => restoreCluster(paths.apiSocket, ...args),
     })
     this.services = { ...services, localUser: async () => 'root' }

@@ -158,7 +158,7 @@ test('the limit on overcommitment covers every way in which volumes appear or gr
     () => api.call('volume.clone_current', { ...db, body: { names: ['copy'], policy: null } }),
     () => fixture.services.recycleBin.restore('old', null),
   ])
-    assert.match((await failure(request(), 'no_space')).why!, 'allows 3GiB')
+    assert.match((await failure(request(), 'no_space')).why!, 'leaves room for 0B')
 })
 
 test('the largest volume is listed first, and the snapshot to delete is completed', async () => {

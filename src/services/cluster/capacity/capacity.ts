@@ -6,7 +6,9 @@ import type { DataMethods } from '../../../data/protocol.ts'
 import {
   type ClusterState,
   hasData,
+  isActive,
   isRecycled,
+  policyName,
   usesPolicy,
   type VolumeRecord,
 } from '../../../data/state.ts'
@@ -73,6 +75,30 @@ export class Capacity {
         : null
     const recycle_bin = { volumes: bin.length, used: total('bytes'), stored: total('stored') }
     return { ...report, recycle_bin }
+  }
+
+  /** Measures the volumes whose names begin with `prefix`, and returns a lookup of their part of a policy. */
+  async sharesOf(
+    state: ClusterState,
+    prefix: string,
+  ): Promise<(policy: string) => PolicyUsage & { provisioned: number }> {
+    const own = state.volumes.filter(one => hasData(one) && one.name.startsWith(prefix))
+    const usage = await this.#sources.usage(state, own)
+    return name => {
+      const volumes = own.filter(one => policyName(state, one.policy) === name)
+      const measured = volumes.flatMap(one => usage.get(one.id) ?? [])
+      const total = (bytesOf: (used: Used) => number) =>
+        measured.length < volumes.length
+          ? null
+          : measured.reduce((sum, one) => sum + bytesOf(one), 0)
+      return {
+        provisioned: volumes.filter(isActive).reduce((sum, one) => sum + one.size_bytes, 0),
+        used: total(one => one.bytes),
+        stored: total(one => one.stored),
+        logical: total(one => one.logical ?? one.bytes),
+        used_is_estimate: measured.some(one => one.isEstimate),
+      }
+    }
   }
 
   /**

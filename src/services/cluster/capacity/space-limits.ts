@@ -146,7 +146,8 @@ export function refuseOvercommit(state: ClusterState, policyId: number, addedByt
     'no_space',
     `policy ${policy.name} has no room for ${formatSize(addedBytes)} more of volumes`,
     {
-      why: `its volumes have ${formatSize(provisioned)}, and its limit on overcommitment allows ${formatSize(limit)}`,
+      // A project's token gets this error too, so it omits what the other volumes have.
+      why: `its limit on overcommitment leaves room for ${formatSize(Math.max(0, limit - provisioned))}`,
       next: `choose a smaller size, add disks, or raise the limit: shoal policy set ${policy.name} --overcommit-max RATIO`,
     },
   )

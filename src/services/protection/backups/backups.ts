@@ -21,7 +21,7 @@ import { reservedVolumes } from '../../../state/sites.ts'
 import type { SiteContext } from '../jobs/job.ts'
 import { refuseUnrecordedEnd } from './history/expiry.ts'
 import { defaultFullEveryMs } from './history/retention.ts'
-import { type JobScope, requireRestoresIn } from './job-scope.ts'
+import { type JobScope, requireRestoresIn, scheduledBackupError } from './job-scope.ts'
 import {
   type BackupJobView,
   backupJobViews,
@@ -210,9 +210,11 @@ export class Backups {
       }
       const isMeant = (one: string) => (target ?? one) === one && scope(name, one)
       // A pending snapshot cannot be deleted.
-      const backups = backupsOfVolume(state, id).filter(
+      const meant = backupsOfVolume(state, id).filter(
         one => isMeant(one.task.data.target) && one.snapshot?.state !== 'pending',
       )
+      const backups = meant.filter(({ task }) => scope(name, task.data.target, task.is_automatic))
+      if (backups.length === 0 && meant.length > 0) throw scheduledBackupError(name)
       if (backups.length === 0) {
         throw new ShoalError('not_found', `no backup or restore of ${name} is running`, {
           next: 'shoal backup status',

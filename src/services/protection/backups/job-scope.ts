@@ -4,8 +4,11 @@ import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterState, RestoreJobRecord } from '../../../data/state.ts'
 import { volumeById } from '../../../state/sites.ts'
 
-/** Whether the jobs of the volume of this name at this target are the caller's. */
-export type JobScope = (volume: string, target: string) => boolean
+/**
+ * Whether the jobs of the volume of this name at this target are the caller's. A cancellation also states
+ * whether a schedule has started the backup.
+ */
+export type JobScope = (volume: string, target: string, isScheduled?: boolean) => boolean
 
 /**
  * Checks that the caller may cancel these restores.
@@ -20,5 +23,13 @@ export function requireRestoresIn(
   throw new ShoalError('denied', 'cancelling this restore is not allowed with this token', {
     why: 'it reads from a target outside the project, or its group has volumes outside the project',
     next: 'ask an admin to cancel it',
+  })
+}
+
+/** Returns the error for a project's token that would end a backup which a schedule has started. */
+export function scheduledBackupError(volume: string): ShoalError {
+  return new ShoalError('denied', `ending the backup of ${volume} is not allowed with this token`, {
+    why: 'a schedule has started it, and only an admin decides about those',
+    next: 'wait until it has finished, or ask an admin to cancel it',
   })
 }

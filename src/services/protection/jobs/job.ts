@@ -20,6 +20,7 @@ import type { Secrets } from '../../credentials/secrets.ts'
 import { describeDelay } from '../../volume/snapshots/cut.ts'
 import type { Snapshots } from '../../volume/snapshots/snapshots.ts'
 import type { Sessions } from '../../volume/transfers/sessions.ts'
+import type { Excerpt } from '../../../common/excerpt.ts'
 import type { Limit } from './bandwidth.ts'
 
 /** A snapshot that has been pending for this long yields to a new one (`GROUP_TIMEOUT_MS` in Rust). */
@@ -94,7 +95,7 @@ export interface SiteContext {
   socketPath: string
   selfId: () => number | null
   /** Returns the configuration of the cluster as a document for `shoal apply`. Without it, none is saved. */
-  dumpCluster?: (() => Promise<object>) | undefined
+  dumpCluster?: ((excerpt?: Excerpt) => Promise<object>) | undefined
   /**
    * Rebuilds a lost cluster in this one, and passes its progress to `save`. It can be repeated at
    * any point.

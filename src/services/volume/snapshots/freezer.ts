@@ -5,12 +5,15 @@ import type { Loop, Loops } from '../../../common/loop.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type ClusterState, peerName, type VolumeRecord } from '../../../data/state.ts'
 import { freezes, thawerOf } from '../../../state/documents/freezes.ts'
+import { isRestricted } from '../../../state/grants.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
 
 /** The time between two searches for freezes that were left behind. */
 const checkMs = 5_000
 /** How long a freeze waits for the thaw that follows a failed one. */
 const thawMs = 5_000
+/** How long the leader leaves the record of a freeze to a restricted client, which cannot delete it. */
+const clientThawMs = 30_000
 
 /** What `Freezer` needs to know of a virtual machine. */
 export interface GuestProcess {
@@ -59,6 +62,10 @@ export class Freezer<Guest extends GuestProcess = GuestProcess> {
   readonly #queues = new Map<number | string, Promise<unknown>>()
   /** The IDs of the volumes that this process is freezing or thawing. */
   readonly #busy = new Set<number>()
+  /** On the leader, the cluster time since which each freeze has been a restricted client's to thaw. */
+  #leftToClientsMs = new Map<string, number>()
+  /** On a restricted client, the start of the last freeze that it has thawed, by the ID of the volume. */
+  readonly #thawedMs = new Map<number, number>()
   #search: Promise<Guest[]> | undefined
 
   constructor(cluster: ClusterPort, init: FreezerInit<Guest>) {
@@ -72,6 +79,16 @@ export class Freezer<Guest extends GuestProcess = GuestProcess> {
     return new Map(
       users.flatMap(({ guests: [guest] }, at) => (guest ? [[volumes[at]!.id, guest.pid]] : [])),
     )
+  }
+
+  /** Returns whether a local guest uses one of `volumes` and also one of `others`. */
+  async haveCommonGuest(
+    volumes: readonly VolumeRecord[],
+    others: readonly VolumeRecord[],
+  ): Promise<boolean> {
+    const users = (await this.#usersOf([...volumes, ...others])).map(one => one.guests)
+    const guests = new Set(users.slice(0, volumes.length).flat())
+    return users.slice(volumes.length).some(list => list.some(guest => guests.has(guest)))
   }
 
   /**
@@ -161,10 +178,14 @@ export class Freezer<Guest extends GuestProcess = GuestProcess> {
   /** Begins to thaw the volumes whose freeze has lost its process, or whose guest has migrated here. */
   async thawLeftovers(): Promise<void> {
     const state = await this.#cluster.state(checkMs)
+    const self = this.#init.selfId()
+    if (state.leader === self) await this.#endThoseOfClients(state)
     const volumes = [...freezes.all(state)].flatMap(([id, freeze]) => {
       const volume = volumeWithId(state, Number(id))
-      const isOwn = volume && thawerOf(state, volume, freeze) === this.#init.selfId()
-      return isOwn && !this.#busy.has(volume.id) ? [volume] : []
+      if (!volume || thawerOf(state, volume, freeze) !== self) return []
+      const isHandled =
+        this.#busy.has(volume.id) || this.#thawedMs.get(volume.id) === freeze.since_ms
+      return isHandled ? [] : [volume]
     })
     for (const { id } of volumes) this.#busy.add(id)
     const users = await this.#usersOf(volumes).catch(thrown => {
@@ -174,8 +195,28 @@ export class Freezer<Guest extends GuestProcess = GuestProcess> {
     for (const [at, { guests, device }] of users.entries()) {
       const thaws = guests.map(guest => this.#init.thawGuest(guest))
       if (device !== null) thaws.push(this.#init.thawDevice(device).then(() => true))
-      void this.#end([volumes[at]!.id], thaws)
+      const { id } = volumes[at]!
+      if (isRestricted(state, self!)) {
+        // The record stays for a while, and a second thaw could end the freeze of another program.
+        this.#thawedMs.set(id, freezes.get(state, `${id}`)!.since_ms)
+        this.#busy.delete(id)
+      } else {
+        void this.#end([id], thaws)
+      }
     }
+  }
+
+  /** Deletes the records of the freezes that a restricted client has had the time to see. */
+  async #endThoseOfClients(state: ClusterState): Promise<void> {
+    const left = [...freezes.all(state)].flatMap(([id, freeze]) => {
+      const volume = volumeWithId(state, Number(id))
+      const thawer = volume && thawerOf(state, volume, freeze)
+      return thawer && isRestricted(state, thawer) ? [id] : []
+    })
+    const nowMs = left.length > 0 ? await this.#cluster.nowMs() : 0
+    this.#leftToClientsMs = new Map(left.map(id => [id, this.#leftToClientsMs.get(id) ?? nowMs]))
+    const seen = left.filter(id => nowMs - this.#leftToClientsMs.get(id)! >= clientThawMs)
+    if (seen.length > 0) await this.#end(seen.map(Number), [])
   }
 
   async #usersOf(volumes: readonly VolumeRecord[]): Promise<Users<Guest>[]> {

@@ -63,7 +63,16 @@ export class Configurations {
     const saved_at = new Date(nowMs).toISOString()
     const saved = { format: 1, writer: this.#writer, sequence, saved_at, ...next }
     await this.#objects.putText(this.#keyOf(sequence), this.#objects.signer.sign(saved))
-    const firstKept = this.#keyOf(Math.max(sequence + 1 - keptCount, 0))
+    await this.#deleteBefore(Math.max(sequence + 1 - keptCount, 0))
+  }
+
+  /** Deletes all configurations but the newest. */
+  async deleteEarlier(): Promise<void> {
+    await this.#deleteBefore((await this.newest())?.sequence ?? 0)
+  }
+
+  async #deleteBefore(sequence: number): Promise<void> {
+    const firstKept = this.#keyOf(sequence)
     const old = new Set((await this.#list()).map(one => one.key).filter(key => key < firstKept))
     // One that is still locked is deleted with a later change.
     await tryAll([...old], key => this.#objects.bucket.delete(key)).catch(refusalIn)

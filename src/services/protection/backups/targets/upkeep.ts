@@ -20,6 +20,7 @@ import { backupsUnder, inheritedBackups, writtenBackups } from '../history/histo
 import { knownCatalog } from '../history/pins.ts'
 import { keptBackups, rulesOfTerms } from '../history/retention.ts'
 import { isUsageDue, measureUsage } from '../history/usage.ts'
+import { excerptFor, isOfProjects } from './audience.ts'
 import type { Targets } from './targets.ts'
 
 /** The share of their length that the locks must have left. With less, they are extended. */
@@ -91,26 +92,39 @@ export class TargetUpkeep {
     const isBusy = jobs.some(job => job.current) && Math.abs(newestMs - savedMs) < roundMsMax
     if (newestMs === 0) return null
     const followsRound = newestMs !== savedMs && !isBusy
-    const isOutdated = savedMs !== 0 && saved_digest !== protectionDigest(state)
+    const isOutdated = savedMs !== 0 && saved_digest !== protectionDigest(state, name)
     return followsRound || isOutdated ? newestMs : null
   }
 
   async #save(target: BackupTargetRecord, saved_ms: number): Promise<void> {
     const { cluster, dumpCluster } = this.#context
     const archive = await this.#targets.open(target.name)
-    const saved_digest = protectionDigest(await cluster.state())
-    const document = JSON.stringify(await dumpCluster!())
+    const before = await cluster.state()
+    const saved_digest = protectionDigest(before, target.name)
+    const excerpt = isOfProjects(before, target.name)
+      ? excerptFor(before, target.name, await backedUpVolumes(before, archive))
+      : undefined
+    const isIncluded = (volume: string) => excerpt?.volumes.includes(volume) ?? true
+    const document = JSON.stringify(await dumpCluster!(excerpt))
     const state = await cluster.state()
     const restores = state.sites.restores.filter(one => !one.is_done && !one.in_place)
     const restored = new Set(restores.map(one => one.volume))
     // The document leaves these volumes out too.
     const volumes = state.volumes
       .filter(one => isActive(one) && !isUnfinishedImport(one) && !restored.has(one.id))
+      .filter(one => isIncluded(one.name))
       .map(({ name, id }) => ({ name, id, lineage: lineageOf(state, id) }))
-    const mirrors = target.is_encrypted ? savedMirrors(state) : []
+    const mirrors = target.is_encrypted
+      ? savedMirrors(state).filter(one => one.volumes.every(isIncluded))
+      : []
     const configuration = { cluster: state.name, volumes, document, mirrors }
-    await ownConfigurations(state, archive).save(configuration, await cluster.nowMs())
-    await cluster.change(this.#patch(await cluster.state(), target, { saved_ms, saved_digest }))
+    const configurations = ownConfigurations(state, archive)
+    await configurations.save(configuration, await cluster.nowMs())
+    // The earlier configurations are those of the whole cluster.
+    if (excerpt && !upkeeps.get(state, target.name)?.is_of_projects)
+      await configurations.deleteEarlier()
+    const saved = { saved_ms, saved_digest, ...(excerpt && { is_of_projects: true as const }) }
+    await cluster.change(this.#patch(await cluster.state(), target, saved))
   }
 
   /**
@@ -170,8 +184,8 @@ export class TargetUpkeep {
     fields: { [K in keyof Upkeep]?: Upkeep[K] | null },
   ) {
     const isSame = state.sites.targets.some(one => one.name === name && one.sealed === sealed)
-    const { locks, saved_ms, saved_digest, error } = fields
-    const given = Object.entries({ locks, saved_ms, saved_digest, error }).filter(
+    const { locks, saved_ms, saved_digest, is_of_projects, error } = fields
+    const given = Object.entries({ locks, saved_ms, saved_digest, is_of_projects, error }).filter(
       ([, one]) => one !== undefined,
     )
     return upkeeps.patch(state, name, isSame ? Object.fromEntries(given) : {})
@@ -181,16 +195,25 @@ export class TargetUpkeep {
 /**
  * Returns a digest of the named schedules, verifications and mirrors. A change of those is saved at
  * once, because a rebuilt cluster would not notice that they are missing. Other changes wait for a
- * backup.
+ * backup, except that a target which is given to a project gets its excerpt at once.
  */
-function protectionDigest(state: ClusterState): string {
+function protectionDigest(state: ClusterState, target: string): string {
   const { verifications, mirrors } = state.sites
   const protection = [
     namedSchedules(state),
     verifications.map(({ target, schedule }) => [target, schedule]),
     mirrors.map(({ name, volumes, settings }) => [name, volumes, settings]),
+    ...(isOfProjects(state, target) ? ['excerpt'] : []),
   ]
   return hash('sha256', JSON.stringify(protection)).slice(0, 16)
+}
+
+/** Returns the IDs of the volumes of which a target has backups, or is about to get one. */
+async function backedUpVolumes(state: ClusterState, archive: Archive): Promise<Set<number>> {
+  const lineages = new Set((await knownCatalog(state, archive, null)).map(one => one.lineage))
+  const stored = state.volumes.filter(one => lineages.has(lineageOf(state, one.id)))
+  const jobs = state.sites.backups.filter(job => job.target === archive.name)
+  return new Set([...stored.map(one => one.id), ...jobs.map(job => job.volume)])
 }
 
 function ownConfigurations(state: ClusterState, { objects }: Archive): Configurations {
