@@ -7,11 +7,12 @@ import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { type Labels, matchesLabels } from '../../common/labels.ts'
 import { mutant } from '../../common/mutants.ts'
 import type { Table } from './fields.ts'
-import { type Inventory, nameOf, parseFile } from './file.ts'
+import { type Inventory, nameOf, parseFile, titleOf } from './file.ts'
 import { isSingle, type Kind, type PlacementStep } from './kind.ts'
 import { tieBreaker } from './kinds/cluster.ts'
 import { kinds } from './kinds/index.ts'
 import { type Change, Planner, readInventory } from './plan.ts'
+import { grantsIn, withoutAccess } from './saved-access.ts'
 
 /**
  * The outcome of recreating one object of a saved configuration. `why` explains one that was
@@ -129,6 +130,22 @@ export class Rebuild {
     return this.#saved.get(kinds.find(kind => kind.section === 'mirror')!) as never
   }
 
+  /**
+   * Returns a warning for each object that is back, or would be, without the access that it gave in the lost
+   * cluster. Call it after `afterVolumes`.
+   */
+  accessWarnings(): string[] {
+    return [...this.#saved].flatMap(([kind, entries]) =>
+      entries.flatMap(saved => {
+        const [name, grants] = [nameOf(kind, saved), grantsIn(saved)]
+        const current = this.#current.get(kind)!.find(one => nameOf(kind, one) === name)
+        if (grants.length === 0 || !current || grantsIn(current).length > 0) return []
+        const next = 'enabled' in kind.fields ? 'enable it once you have checked' : 'give it again'
+        return `${titleOf(kind.section, name)} gives no access, because you may have removed some since it was saved; ${next}: ${grants.join(', ')}`
+      }),
+    )
+  }
+
   /** Creates what the volumes need, such as their policies and projects. */
   async beforeVolumes(): Promise<Rebuilt[]> {
     this.#current = await readInventory(this.#api)
@@ -225,10 +242,8 @@ export class Rebuild {
 
   async #create(kind: Kind, saved: Table): Promise<Pick<Rebuilt, 'state' | 'why'>> {
     const isLocal = (key: string) => isSingle(kind) && localKeys.includes(key)
-    // The snapshots of the lost cluster do not come back.
-    const isLost = (key: string) => kind.section === 'project' && key === 'images'
     const entry = Object.fromEntries(
-      Object.entries(saved).filter(([key]) => !isLocal(key) && !isLost(key)),
+      Object.entries(withoutAccess(kind, saved)).filter(([key]) => !isLocal(key)),
     )
     const wanted = new Map(kinds.map(one => [one, one === kind ? [entry] : []]))
     const access = { api: this.#api, readFile: refuseFile }

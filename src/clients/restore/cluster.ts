@@ -50,7 +50,7 @@ export interface RebuildReport extends Pick<Saved, 'cluster' | 'saved_at' | 'sig
   /** The newest backup of each volume that had been deleted, and is not restored. */
   deleted: string[]
   objects: Rebuilt[]
-  /** Warnings about volumes that do not fit, or whose mirror may have newer data than their backups. */
+  /** Warnings about volumes that do not fit, mirrors that may have newer data, and withheld access. */
   warnings: string[]
   document: object
 }
@@ -128,6 +128,7 @@ export class ClusterRestore {
       warnings: [
         ...(await fitWarnings(this.#api, planned, this.#backups, rebuild.plannedPolicies)),
         ...mirrorWarnings(rebuild.mirrors(), this.saved.mirrors, this.#backupTimeOf),
+        ...rebuild.accessWarnings(),
       ],
       document: JSON.parse(document),
     }

@@ -1,26 +1,40 @@
-// Disables the shares and the NVMe exports after a recovery of the cluster, whose state may be too old
-// to know that the operator has removed a host, a user or a network. The state machine does the same
-// for iSCSI.
+// Withdraws the access of clients after a recovery of the cluster, whose state may be too old to know that
+// the operator has removed a host, a user or a network (docs/internals/access.md). Until that is done, no
+// peer serves these grants. The recovery itself ends the tokens, the iSCSI exports and the grants of peers.
 import type { Command } from '../../data/command.ts'
 import { Collection, writeCommands } from '../../data/documents.ts'
 import { isOnlyOpened } from '../../data/level.ts'
-import type { ClusterState } from '../../data/state.ts'
+import { type ClusterState, snapshotsOf } from '../../data/state.ts'
+import { projects } from '../../state/documents/projects.ts'
 import {
   allServices,
-  kindOf,
+  isWorkload,
   type Service,
   serviceCommand,
   serviceTitle,
 } from '../../state/exports/services.ts'
+import { exportedName, tlsExports } from '../../state/exports/tls-exports.ts'
+import { workloadOf } from '../../state/exports/workloads.ts'
 import { updateCommand } from './changes.ts'
 
-/** Its only document, `last`, is the newest incarnation of the cluster that needs nothing disabled. */
+/**
+ * Its only document, `last`, is the newest incarnation of the cluster whose grants have been withdrawn. The
+ * data process reads it too, and admits no NBD host while it is outdated.
+ */
 const settled = new Collection<number>('services-recovered')
 const firstIncarnation = 1
 
+/** For each kind of grant, returns the batch that withdraws the next one, or none if all are withdrawn. */
+const withdrawals: readonly ((state: ClusterState) => Command[])[] = [
+  // A service comes first, because it would give its export the hosts again.
+  disableService,
+  removeNbdHost,
+  removeImage,
+]
+
 /** Returns whether a recovery has ended a service, which the leader may not have disabled yet. */
 export function isEndedByRecovery(state: ClusterState, service: Service): boolean {
-  return hasUnsettledRecovery(state) && kindOf(service) !== 'workload'
+  return hasUnsettledRecovery(state) && admitsClients(service)
 }
 
 /** Returns whether `nextRecoveryStep` has work. */
@@ -28,13 +42,33 @@ export function hasUnsettledRecovery(state: ClusterState): boolean {
   return !isSettled(state) && !isOnlyOpened(state)
 }
 
-/** Returns the batch that disables the next service after a recovery, or that records the end of this. */
+/** Returns the batch that withdraws the next grant after a recovery, or that records the end of this. */
 export function nextRecoveryStep(state: ClusterState): Command[] {
   if (!hasUnsettledRecovery(state)) return []
-  const service = allServices(state).find(
-    one => one.settings.is_enabled && isEndedByRecovery(state, one),
-  )
-  if (!service) return settleRecoveries(state)
+  for (const withdraw of withdrawals) {
+    const commands = withdraw(state)
+    if (commands.length > 0) return commands
+  }
+  return settleRecoveries(state)
+}
+
+/** Returns the batch after which no past recovery withdraws a grant. An upgrade uses it too. */
+export function settleRecoveries(state: ClusterState): Command[] {
+  return isSettled(state) ? [] : writeCommands([settled.write(state, 'last', state.incarnation)])
+}
+
+function isSettled(state: ClusterState): boolean {
+  return state.incarnation === firstIncarnation || settled.get(state, 'last') === state.incarnation
+}
+
+/** Units and domains authenticate their clients themselves. Every other service has a list of them. */
+function admitsClients(service: Service): boolean {
+  return !(isWorkload(service) && ['unit', 'domain'].includes(service.settings.protocol.kind))
+}
+
+function disableService(state: ClusterState): Command[] {
+  const service = allServices(state).find(one => one.settings.is_enabled && admitsClients(one))
+  if (!service) return []
   const subject = serviceTitle(state, service)
   const check = `${serviceCommand(state, service, 'show')}; then: ${serviceCommand(state, service, 'set')} --enable`
   const message = `the recovery has disabled ${subject}, because a client that you had removed may be back. Check its clients: ${check}`
@@ -44,11 +78,36 @@ export function nextRecoveryStep(state: ClusterState): Command[] {
   ]
 }
 
-/** Returns the batch after which no past recovery disables a service. An upgrade uses it too. */
-export function settleRecoveries(state: ClusterState): Command[] {
-  return isSettled(state) ? [] : writeCommands([settled.write(state, 'last', state.incarnation)])
+/** An NBD export cannot be disabled, so it loses its hosts. */
+function removeNbdHost(state: ClusterState): Command[] {
+  const record = tlsExports(state).find(one => one.endpoint.access.length > 0)
+  if (!record) return []
+  const { volume, endpoint } = record
+  const { host, read_only } = endpoint.access[0]!
+  const unchanged = { grant: [], add_peers: [], remove_peers: [], is_enabled: null }
+  const removal: Command = { type: 'update_target', volume, revoke: [host], ...unchanged }
+  // The service keeps the list, and has had its own event.
+  if (workloadOf(state, volume)) return [removal]
+  const flag = read_only ? '--read-only-host' : '--host'
+  const renewal = `shoal export set ${exportedName(state, record)} ${flag} ${host}`
+  const message = `the recovery has removed a host from an NBD export. If it is still right: ${renewal}`
+  return [removal, withdrawnEvent(`volume ${volume}`, message)]
 }
 
-function isSettled(state: ClusterState): boolean {
-  return state.incarnation === firstIncarnation || settled.get(state, 'last') === state.incarnation
+/** A user who signs in gets a token without the operator, and could clone the images with it. */
+function removeImage(state: ClusterState): Command[] {
+  const project = [...projects.all(state).values()].find(one => one.images?.length)
+  if (!project) return []
+  const [id, ...images] = project.images!
+  const removal = writeCommands([projects.write(state, project.name, { ...project, images })])
+  const volume = state.volumes.find(one => snapshotsOf(one).some(snapshot => snapshot.id === id))
+  // The snapshot has been deleted.
+  if (!volume) return removal
+  const image = `${volume.name}@${snapshotsOf(volume).find(one => one.id === id)!.name}`
+  const message = `the recovery has withdrawn the image ${image}. If it is still right, list it in: shoal project set ${project.name} --image`
+  return [...removal, withdrawnEvent(`project ${project.name}`, message)]
+}
+
+function withdrawnEvent(subject: string, message: string): Command {
+  return { type: 'record_event', severity: 'error', code: 'grants_withdrawn', subject, message }
 }

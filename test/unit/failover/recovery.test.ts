@@ -6,6 +6,7 @@ import { createLog } from '../../../src/common/log.ts'
 import { type Loop, Loops } from '../../../src/common/loop.ts'
 import { createRecordUpgrade } from '../../../src/daemon/record-upgrade.ts'
 import { createRecoveryRecord } from '../../../src/daemon/recovery-record.ts'
+import { lowestWorkingLevel } from '../../../src/data/level.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { updateCommand } from '../../../src/services/failover/changes.ts'
 import { hasUnsettledRecovery, isEndedByRecovery } from '../../../src/services/failover/recovery.ts'
@@ -74,7 +75,7 @@ test('they end at once, are disabled, and stay enabled when the operator has dec
 })
 
 test('a recovery under an earlier release disables nothing at the upgrade', async () => {
-  await fixture.mutate(now => Object.assign(now, { incarnation: 2, level: now.level - 1 }))
+  await fixture.mutate(now => Object.assign(now, { incarnation: 2, level: lowestWorkingLevel - 1 }))
   assert.equal(ended(), [false, false])
   startLeader()
   await fixture.api.call('cluster.upgrade')
