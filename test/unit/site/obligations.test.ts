@@ -4,11 +4,13 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { parseRetention } from '../../../src/common/retention.ts'
+import { withDocument } from '../../../src/data/documents.ts'
 import { retentionOf } from '../../../src/services/protection/backups/history/expiry.ts'
 import { scheduleFindings } from '../../../src/services/protection/schedules/health.ts'
 import { lockOf, planSchedules } from '../../../src/services/protection/schedules/plan.ts'
 import { planHousekeeping } from '../../../src/services/volume/snapshots/housekeeping.ts'
 import { lockInForceMs, obligations } from '../../../src/state/schedules/obligations.ts'
+import { continueRetention } from '../../../src/state/schedules/promoted-points.ts'
 import { before } from '../../helpers/before.ts'
 import { type ApiFixture, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -335,6 +337,27 @@ test('a secondary keeps the points of the calendar, and a shorter retention wait
   assert.equal([codes(), kept()], [['protection_shortened'], calendar])
   await pass(1)
   assert.equal([codes(), kept()], [[], ['12-31']])
+})
+
+test('a former secondary keeps its points as if the newest had just arrived', async () => {
+  await createMirror('secondary', '3d')
+  // The primary has been lost for a month, so all points are past their expiry.
+  const points = [34, 33, 32, 31, 30].map((daysAgo, id) => ({
+    ...{ id, name: `mirror-${id}`, identity: `${id}`.padStart(32, '0'), state: 'sealed' },
+    ...{ created_ms: startMs - daysAgo * dayMs, expires_ms: 1, locked_until_ms: null },
+  }))
+  const secondary = structuredClone(state())
+  secondary.volumes[1]!.tree.snapshots = points as never
+  const [write] = continueRetention(secondary, secondary.sites.mirrors[0]!, startMs)
+  const promoted = withDocument(secondary, write!)
+  promoted.sites.mirrors[0]!.state.role = 'primary'
+  const expiredAfter = (days: number) =>
+    planHousekeeping(promoted, startMs + days * dayMs).expire[0]!.snapshots
+  assert.equal([0, 2.5, 4].map(expiredAfter), [
+    [0, 1],
+    [0, 1, 2],
+    [0, 1, 2, 3, 4],
+  ])
 })
 
 test.run()

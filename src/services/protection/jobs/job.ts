@@ -4,6 +4,7 @@
 import type { Timing } from '../../../common/calendar.ts'
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
+import type { Excerpt } from '../../../common/excerpt.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { Applied, JobExport } from '../../../data/command.ts'
 import type { ClusterState, JobStatus, SnapshotRecord, VolumeRecord } from '../../../data/state.ts'
@@ -20,7 +21,6 @@ import type { Secrets } from '../../credentials/secrets.ts'
 import { describeDelay } from '../../volume/snapshots/cut.ts'
 import type { Snapshots } from '../../volume/snapshots/snapshots.ts'
 import type { Sessions } from '../../volume/transfers/sessions.ts'
-import type { Excerpt } from '../../../common/excerpt.ts'
 import type { Limit } from './bandwidth.ts'
 
 /** A snapshot that has been pending for this long yields to a new one (`GROUP_TIMEOUT_MS` in Rust). */

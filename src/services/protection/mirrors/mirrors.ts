@@ -12,6 +12,7 @@ import type { Commit, Decide, Writes } from '../../../data/transaction.ts'
 import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
 import { refuseIfReceiving } from '../../../state/exports/transfer-exports.ts'
 import { findVolume } from '../../../state/lookups.ts'
+import { continueRetention } from '../../../state/schedules/promoted-points.ts'
 import { reservedVolumes, volumeById } from '../../../state/sites.ts'
 import { refuseRepeated } from '../../volume/snapshots/guards.ts'
 import type { SiteContext } from '../jobs/job.ts'
@@ -197,7 +198,7 @@ export class Mirrors {
    */
   async promote(name: string, force: boolean): Promise<MirrorView> {
     return this.#change(name, async () => {
-      const { mirror } = await this.#find(name)
+      const { state, mirror } = await this.#find(name)
       const { role, base, is_handed_over } = mirror.state
       if (role === 'primary') return []
       if (role === 'secondary' && !base) {
@@ -215,7 +216,11 @@ export class Mirrors {
           },
         )
       }
-      return [stepOf(mirror, { step: 'promote', force }), stepOf(mirror, { step: 'request' })]
+      return [
+        ...continueRetention(state, mirror, await this.#context.cluster.nowMs()),
+        stepOf(mirror, { step: 'promote', force }),
+        stepOf(mirror, { step: 'request' }),
+      ]
     })
   }
 
@@ -244,9 +249,12 @@ export class Mirrors {
 
   /** Removes this side. The other one keeps its data. */
   async delete(name: string): Promise<void> {
-    await this.#context.cluster.change(async () =>
-      stepOf((await this.#find(name)).mirror, { step: 'delete' }),
-    )
+    const { cluster } = this.#context
+    await cluster.change(async () => {
+      const { state, mirror } = await this.#find(name)
+      const retention = continueRetention(state, mirror, await cluster.nowMs())
+      return [...retention, stepOf(mirror, { step: 'delete' })]
+    })
   }
 
   async #apply(

@@ -14,6 +14,10 @@ import {
 import { isLocked } from '../../../state/locks.ts'
 import { hasKeptSnapshots } from '../../../state/lookups.ts'
 import { pointTerms } from '../../../state/schedules/obligations.ts'
+import {
+  pointSnapshots,
+  pointsKeptAfterPromotion,
+} from '../../../state/schedules/promoted-points.ts'
 import { heldSnapshots, memberIdentity, volumeById } from '../../../state/sites.ts'
 import { snapshottedVolumes } from '../../../state/volume-subsets.ts'
 
@@ -40,6 +44,7 @@ export function planHousekeeping(state: ClusterState, nowMs: number): Housekeepi
   )
   const held = heldSnapshots(state)
   for (const key of retainedPoints(state)) held.add(key)
+  for (const key of pointsKeptAfterPromotion(state, nowMs)) held.add(key)
   for (const volume of snapshottedVolumes(state).filter(
     one => isActive(one) || hasKeptSnapshots(one),
   )) {
@@ -65,8 +70,8 @@ export function planHousekeeping(state: ClusterState, nowMs: number): Housekeepi
 function retainedPoints(state: ClusterState): string[] {
   if (mutant('PointsExpireByAge')) return []
   return state.sites.mirrors.flatMap(mirror => {
-    const points = snapshotsOf(volumeById(state, mirror.volumes[0]!)).filter(
-      one => one.expires_ms !== null && one.name.startsWith('mirror-'),
+    const points = pointSnapshots(volumeById(state, mirror.volumes[0]!)).filter(
+      one => one.expires_ms !== null,
     )
     const kept = new Set(pointTerms(state, mirror).flatMap(term => keptPoints(points, term)))
     return [...kept].flatMap(({ identity }) =>
