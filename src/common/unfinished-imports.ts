@@ -1,10 +1,13 @@
-// Keeps the volume of an import or of a full stream from being used or copied before it is complete
+// Keeps the volume of an import or of a stream from being used or copied before it is complete
 // (docs/internals/imports.md). A label marks such a volume, so the mark outlives the peer that fills it.
 import { ShoalError } from './errors.ts'
 import { importLabel, liveCopyPrefix, liveSwitchPrefix } from './labels.ts'
 import { nameLengthMax } from './names.ts'
 
 const partialSuffix = '.partial'
+
+/** The value of the mark while an incremental stream changes an existing volume. */
+export const streamMark = 'stream:incremental'
 
 /** A volume, as the cluster state or the API has it. */
 interface Labelled {
@@ -17,16 +20,33 @@ export function partialName(name: string): string {
   return name.slice(0, nameLengthMax - partialSuffix.length) + partialSuffix
 }
 
-/** Returns whether data is being copied into a new volume, or that copy was interrupted. */
-export function isUnfinishedImport({ labels }: Labelled): boolean {
+/** Returns whether something is filling a volume, or was interrupted while it did. */
+export function isMarkedIncomplete({ labels }: Labelled): boolean {
   return labels[importLabel] !== undefined && !labels[importLabel].startsWith(liveSwitchPrefix)
 }
 
-/** @throws ShoalError `busy` if the volume is that of an unfinished import. */
+/** Returns whether a marked volume is a new one, which has never been complete. */
+export function isUnfinishedImport(volume: Labelled): boolean {
+  return isMarkedIncomplete(volume) && volume.labels[importLabel] !== streamMark
+}
+
+/** Returns whether a volume is the target of a live move, which attaches it as a driver does. */
+export function isMoveTarget({ labels }: Labelled): boolean {
+  return labels[importLabel]?.startsWith(liveCopyPrefix) ?? false
+}
+
+/** @throws ShoalError `busy` if the volume is marked as incomplete. */
 export function refuseUnfinishedImport(volume: Labelled): void {
-  if (!isUnfinishedImport(volume)) return
+  if (!isMarkedIncomplete(volume)) return
   const mark = volume.labels[importLabel]!
-  const isMove = mark.startsWith(liveCopyPrefix)
+  if (mark === streamMark) {
+    const { name } = volume
+    throw new ShoalError('busy', `${name} is incomplete`, {
+      why: 'it is receiving a stream, or that was interrupted and has not been undone',
+      next: `wait; if it stays incomplete, roll it back with --no-undo, then: shoal volume label ${name} --remove ${importLabel}`,
+    })
+  }
+  const isMove = isMoveTarget(volume)
   throw new ShoalError('busy', `${volume.name} is incomplete`, {
     why: isMove
       ? 'the disk of a libvirt domain is moving to it, or that move was killed'

@@ -4,7 +4,11 @@
 
 import { ShoalError } from '../../common/errors.ts'
 import { importLabel } from '../../common/labels.ts'
-import { isUnfinishedImport } from '../../common/unfinished-imports.ts'
+import {
+  isUnfinishedImport,
+  refuseUnfinishedImport,
+  streamMark,
+} from '../../common/unfinished-imports.ts'
 import { rejectionError } from '../../data/cluster-port.ts'
 import {
   type ClusterState,
@@ -12,7 +16,7 @@ import {
   peerName,
   type VolumeRecord,
 } from '../../data/state.ts'
-import { exportsOfVolume } from '../lookups.ts'
+import { exportsOfVolume, volumeWithId } from '../lookups.ts'
 
 /** The advice on how the operator ends the temporary export of a transfer. */
 export const transferAdvice =
@@ -37,15 +41,18 @@ export function isTransferExport({ owner }: ExportRecord): boolean {
 
 /**
  * Guards an operation that would use the partly written content of a volume.
- * @throws ShoalError `busy` while a stream is received into the volume, unless by a peer that is
- *   down. Taking the volume over is the only way to release it from such a peer.
+ * @throws ShoalError `busy` while a stream is received into the volume, and until an interrupted one
+ *   is undone. Any other transfer counts unless its peer is down, from which only a takeover releases it.
  */
 export function refuseIfReceiving(state: ClusterState, volume: Pick<VolumeRecord, 'id'>): void {
   const found = exportsOfVolume(state, volume.id).find(isTransferExport)
-  const record = found && state.volumes.find(one => one.id === volume.id)
-  if (!found || !record) return
+  const record = volumeWithId(state, volume.id)
+  if (!record) return
   const { name } = record
-  if (state.peers.some(peer => peer.id === found.peer && peer.state === 'down')) return
+  if (!found || state.peers.some(peer => peer.id === found.peer && peer.state === 'down')) {
+    if (record.labels[importLabel] === streamMark) refuseUnfinishedImport(record)
+    return
+  }
   refuseIfReserved(state, volume.id, name)
   const holder = peerName(state, found.peer)
   const advice = importAdvice(record)

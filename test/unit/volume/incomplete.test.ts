@@ -2,6 +2,7 @@
 // a device is that of the volume which its request has checked.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { streamMark } from '../../../src/common/unfinished-imports.ts'
 import { dumpCluster } from '../../../src/daemon/cluster-dump.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -29,7 +30,7 @@ test.before.each(async () => {
 })
 test.after.each(() => fixture.close())
 
-test('the volume of an unfinished import cannot be copied or used', async () => {
+test('the volume of an unfinished import or stream cannot be copied or used', async () => {
   const volume = 'vm.partial'
   const requests = {
     'snapshot.create': { body: { snapshots: [`${volume}@s`] } },
@@ -38,8 +39,18 @@ test('the volume of an unfinished import cannot be copied or used', async () => 
     'export.create': { body: { volume, kind: 'nbd' } },
     'device.attach': { body: { volume } },
   }
-  for (const [operation, input] of Object.entries(requests))
-    assert.is((await failure(call(operation, input), 'busy')).message, `${volume} is incomplete`)
+  const ofDrivers = {
+    'export.create': { body: { volume, kind: 'nbd', transient: true } },
+    'device.attach': { body: { volume, transient: true } },
+  }
+  for (const mark of ['vm', streamMark]) {
+    await call('volume.label', {
+      params: { name: volume },
+      body: { labels: { 'shoal.import': mark } },
+    })
+    for (const [operation, input] of [requests, ofDrivers].flatMap(Object.entries))
+      assert.is((await failure(call(operation, input), 'busy')).message, `${volume} is incomplete`)
+  }
 })
 
 test('a schedule and a dump leave it out, and that of a restore too', async () => {

@@ -3,6 +3,7 @@
 
 import { nextPeriodMs, periodAt } from '../../../common/calendar.ts'
 import { keptSnapshots } from '../../../common/retention.ts'
+import { isMarkedIncomplete } from '../../../common/unfinished-imports.ts'
 import { isOnlyOpened } from '../../../data/level.ts'
 import type {
   BackupJobRecord,
@@ -62,8 +63,9 @@ export function planSchedules(state: ClusterState, nowMs: number): SchedulePlan 
   const jobs = new Map(backupJobs(state).map(job => [backupJobId(job), job]))
   const receiving = new Set(state.exports.filter(isTransferExport).map(one => one.volume))
   const waiting = new Set(waitingVolumes(state).map(one => one.id))
-  const isBusy = ({ id, conversion, tree }: VolumeRecord) =>
+  const isBusy = ({ id, name, labels, conversion, tree }: VolumeRecord) =>
     receiving.has(id) ||
+    isMarkedIncomplete({ name, labels }) ||
     waiting.has(id) ||
     conversion !== null ||
     tree.snapshots.at(-1)?.state === 'pending'

@@ -5,13 +5,13 @@
 import type { Clock } from '../../../common/clock.ts'
 import { repeatAdvised, ShoalError } from '../../../common/errors.ts'
 import { invariant } from '../../../common/invariant.ts'
-import { importLabel } from '../../../common/labels.ts'
 import type { Random } from '../../../common/random.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import { type ExportRecord, isActive, snapshotsOf, type Undo } from '../../../data/state.ts'
+import type { Command } from '../../../data/command.ts'
+import type { ExportRecord, Undo } from '../../../data/state.ts'
 import { openAttemptsMax } from '../../../state/exports/readers.ts'
 import { transferOf } from '../../../state/exports/transfer-exports.ts'
-import { unmark } from '../../../state/incomplete.ts'
+import { beginStream, StreamUndo } from './stream-undo.ts'
 
 /** Dependencies of `Sessions`. */
 export interface SessionsInit {
@@ -40,6 +40,7 @@ const holdTimeoutMs = 30_000
 export class Sessions {
   readonly #cluster: ClusterPort
   readonly #init: SessionsInit
+  readonly #streams: StreamUndo
   readonly #open = new Map<string, Session>()
   /** The transfers that are being set up or committed. `sweep` leaves them alone. */
   readonly #busy = new Set<string>()
@@ -48,6 +49,7 @@ export class Sessions {
   constructor(cluster: ClusterPort, init: SessionsInit) {
     this.#cluster = cluster
     this.#init = init
+    this.#streams = new StreamUndo(cluster, init.clock, init.selfId)
   }
 
   /**
@@ -112,7 +114,10 @@ export class Sessions {
     }
   }
 
-  /** Releases the temporary exports of this peer that belong to no running transfer. */
+  /**
+   * Releases the temporary exports of this peer that belong to no running transfer, and undoes
+   * their streams.
+   */
   async sweep(): Promise<void> {
     const ids = (await this.#records()).flatMap(one => transferOf(one) ?? [])
     const isOrphan = (id: string) => !this.#open.has(id) && !this.#busy.has(id)
@@ -120,19 +125,28 @@ export class Sessions {
       ...this.#releases.values(),
       ...ids.filter(isOrphan).map(id => this.#release(id)),
     ])
+    await this.#streams.sweep()
   }
 
-  /** Exports a volume or a reader for the transfer `id`, and returns the ID of the export. */
+  /**
+   * Exports a volume or a reader for the transfer `id`, and returns the ID of the export. With `undo`,
+   * the same commit marks the volume as incomplete.
+   */
   async export(id: string, volume: number, undo: Undo | null = null): Promise<number> {
-    const applied = await this.#cluster.change({
+    const peer = this.#init.selfId()!
+    const creation: Command = {
       type: 'create_export',
       volume,
-      peer: this.#init.selfId()!,
+      peer,
       endpoint: { type: 'nbd_unix', path: this.#init.socketPath },
       owner: { type: 'transfer', id, undo },
-    })
-    const found = (await this.#records()).find(
-      one => applied.type === 'export' && one.id === applied.export,
+    }
+    await this.#cluster.change(state => [
+      ...(undo ? beginStream(state, volume, peer, undo) : []),
+      creation,
+    ])
+    const found = (await this.#records()).findLast(
+      one => one.volume === volume && transferOf(one) === id,
     )
     if (!found) throw endedError()
     return found.id
@@ -182,27 +196,16 @@ export class Sessions {
   async #deleteExports(id: string): Promise<void> {
     const records = (await this.#records()).filter(one => transferOf(one) === id)
     for (const record of records.sort((one, other) => other.id - one.id)) {
-      const deletion = this.#cluster.change({ type: 'delete_export', export: record.id })
-      // If the export has already gone, the volume may have been used since, and must be kept.
-      if ((await unlessNotFound(deletion)) === undefined) continue
-      const { owner } = record
-      if (owner.type === 'transfer' && owner.undo) await this.#undo(record.volume, owner.undo)
+      const { owner, volume, peer } = record
+      const undo = owner.type === 'transfer' ? owner.undo : null
+      const deletion = this.#cluster.change(state => [
+        // Release 3.0 has recorded its undo only in the export.
+        ...(undo ? beginStream(state, volume, peer, undo) : []),
+        { type: 'delete_export', export: record.id } as const,
+      ])
+      await unlessNotFound(deletion)
+      if (undo) await this.#streams.undo(volume)
     }
-  }
-
-  async #undo(id: number, { base, to }: Undo): Promise<void> {
-    const volume = (await this.#cluster.state()).volumes.find(one => one.id === id)
-    if (!volume || !isActive(volume) || volume.attachments.length > 0) return
-    if (snapshotsOf(volume).some(one => one.name === to)) {
-      // The stream is complete, and only its last commit may be missing.
-      if (base === null && importLabel in volume.labels) await this.#cluster.change(unmark(id))
-      return
-    }
-    await this.#cluster.change(
-      base === null
-        ? { type: 'delete_volume', volume: id }
-        : { type: 'rollback_volume', volume: id, snapshot: base },
-    )
   }
 
   async #records(): Promise<ExportRecord[]> {

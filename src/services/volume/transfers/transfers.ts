@@ -18,9 +18,8 @@ import { countLosses } from '../../../state/documents/accepted-loss.ts'
 import { refuseIfPeerRemoved } from '../../../state/exports/held-elsewhere.ts'
 import { canonicalName } from '../../../state/exports/held-names.ts'
 import { transferOf } from '../../../state/exports/transfer-exports.ts'
-import { unmark } from '../../../state/incomplete.ts'
 import { plaintextError } from '../../../state/keys.ts'
-import { findVolume } from '../../../state/lookups.ts'
+import { exportsOfVolume, findVolume, volumeWithId } from '../../../state/lookups.ts'
 import { cutGroup, newIdentity } from '../snapshots/cut.ts'
 import { readIndexUsage, refuseFullIndex } from '../snapshots/space.ts'
 import type { Volumes } from '../volumes.ts'
@@ -37,6 +36,7 @@ import {
   type Source,
   type Target,
 } from './stream-ends.ts'
+import { endStream } from './stream-undo.ts'
 
 /** Dependencies of `Transfers`. */
 export interface TransfersInit extends SessionsInit {
@@ -225,7 +225,7 @@ export class Transfers {
       return async () => {
         await this.#refuseLossSince(state, volume)
         await this.#takeSnapshot(id, prepared, target)
-        if (found === null) await this.#cluster.change(unmark(volume.id))
+        await this.#cluster.change(now => endStream(now, ownedVolume(now, id, prepared).id))
       }
     })
     return {
@@ -327,31 +327,39 @@ export class Transfers {
   async #takeSnapshot(id: string, exportId: number, { to, identities }: Target): Promise<void> {
     const identity = identities?.to ?? newIdentity(this.#init.random)
     const snapshots = [{ volume: (await this.#ownedVolume(id, exportId)).id, name: to, identity }]
+    // Once the export has gone, the stream may have been undone, and the snapshot would have the base's content.
+    const whileOwned = (state: ClusterState) => {
+      ownedVolume(state, id, exportId)
+      return []
+    }
     await cutGroup(
       this.#cluster,
       { type: 'begin_snapshots', snapshots, keep_ms: null, lock_ms: null, schedule_ms: null },
       { clock: this.#init.clock, timeoutMs: cutTimeoutMs, signal: new AbortController().signal },
+      whileOwned,
     )
   }
 
-  /** Returns the volume of an export of the transfer `id`, if that is its only user. */
   async #ownedVolume(id: string, exportId: number): Promise<VolumeRecord> {
-    const state = await this.#cluster.state(0)
-    const own = state.exports.find(one => one.id === exportId)
-    const volume = state.volumes.find(one => one.id === own?.volume)
-    if (!volume) throw endedError()
-    const all = state.exports.filter(one => one.volume === volume.id)
-    const isAlone = all.every(one => transferOf(one) === id)
-    if (isAlone && volume.attachments.every(one => one.via === 'export')) return volume
-    throw new ShoalError('busy', `${volume.name} was attached or exported meanwhile`, {
-      next: 'release the volume, and run the command again',
-      data: repeatAdvised,
-    })
+    return ownedVolume(await this.#cluster.state(0), id, exportId)
   }
 
   #exportOf(name: string): TransferExport {
     return { socket: this.#init.socketPath, name }
   }
+}
+
+/** Returns the volume of an export of the transfer `id`, if that is its only user. */
+function ownedVolume(state: ClusterState, id: string, exportId: number): VolumeRecord {
+  const own = state.exports.find(one => one.id === exportId)
+  const volume = own && volumeWithId(state, own.volume)
+  if (!volume) throw endedError()
+  const isAlone = exportsOfVolume(state, volume.id).every(one => transferOf(one) === id)
+  if (isAlone && volume.attachments.every(one => one.via === 'export')) return volume
+  throw new ShoalError('busy', `${volume.name} was attached or exported meanwhile`, {
+    next: 'release the volume, and run the command again',
+    data: repeatAdvised,
+  })
 }
 
 /** Runs `work` in the addon, and cancels it when `signal` aborts. */

@@ -2,7 +2,12 @@
 
 import { defaults } from '../../../../common/defaults.ts'
 import { ShoalError } from '../../../../common/errors.ts'
-import { engineNameLabel, isDriverLabel, isLabelValue } from '../../../../common/labels.ts'
+import {
+  engineNameLabel,
+  importLabel,
+  isDriverLabel,
+  isLabelValue,
+} from '../../../../common/labels.ts'
 import { isName } from '../../../../common/names.ts'
 import { givenSettings, pickSettings } from '../../../../common/settings/table.ts'
 import { type VolumeSettings, volumeSettings } from '../../../../common/settings/volume.ts'
@@ -58,7 +63,9 @@ export function settingsOf(
   volume: VolumeRecord,
   backupSchedule: BackupSchedule | null,
 ): SavedSettings | undefined {
-  const { labels, limits } = volume
+  const { limits } = volume
+  // The backup is of a snapshot, which is complete even while a stream changes its volume.
+  const { [importLabel]: _, ...labels } = volume.labels
   const schedules = [...shortSnapshotSchedules(state, volume.id), ...volume.schedules]
   const policy = policyName(state, volume.policy)
   const copied = policySettingsOf(state, volume.policy)
