@@ -65,14 +65,15 @@ export function chooseServedDir(root: RootContent, wasServed: boolean): ServedDi
 }
 
 /**
- * Creates the directory `dir` with the permissions `mode` unless it exists, and records it durably.
+ * Creates the directory `dir` unless it exists, and records it durably. A new one gets the permissions
+ * `mode`, and the `owner` as `UID:GID`.
  * @throws ShoalError `refused` if `data` is no directory; `io` or `no_space` if a tool fails.
  */
 export async function prepareServedDir(
   mountPoint: string,
   root: RootContent,
   dir: ServedDir,
-  mode: string,
+  { mode, owner }: { mode: string; owner?: string | undefined },
 ): Promise<void> {
   // A former user of the volume may have left a link, through which this peer's files would be served.
   if (dir === 'data' && root.data === 'other') {
@@ -84,6 +85,9 @@ export async function prepareServedDir(
   if (dir === 'data' && root.data === 'absent')
     await run('mkdir', ['-p', '-m', mode, join(mountPoint, dir)])
   if (root.recorded !== null) return
+  // The directory is empty but exists if an earlier attempt was interrupted.
+  if (owner !== undefined && dir === 'data' && root.data !== 'filled')
+    await run('chown', ['--no-dereference', owner, join(mountPoint, dir)])
   await record(mountPoint, dir).catch(thrown => {
     // A file system that is full or read-only is still served, if the next choice would be the same.
     if (chooseServedDir(root, true) !== dir) throw thrown

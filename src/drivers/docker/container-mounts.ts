@@ -176,12 +176,18 @@ export class ContainerMounts {
    * Mounts a volume that a container has claimed. A clean failure ends the claim, so that no sweep
    * detaches a volume that is being repaired.
    */
-  async #mountClaimed({ name, volume, id, fs }: DockerVolume): Promise<void> {
+  async #mountClaimed({
+    name,
+    volume,
+    id,
+    fs,
+    mount_options: options = [],
+  }: DockerVolume): Promise<void> {
     const { mounter, file, mountDir } = this.#init
     makeDir(mountDir, 0o700)
     try {
       const dir = this.#dirOf(name)
-      await mounter.mountWhenAvailable({ volume, id, dir, mkfs: fs, options: [], takeover: false })
+      await mounter.mountWhenAvailable({ volume, id, dir, mkfs: fs, options, takeover: false })
     } catch (thrown) {
       const { code } = toShoalError(thrown)
       // After an outage, an attach may still take effect.
@@ -272,6 +278,6 @@ export class ContainerMounts {
 async function openServedDir(mountPoint: string, volume: DockerVolume): Promise<ServedDir> {
   const root = await readRoot(mountPoint)
   const dir = chooseServedDir(root, !volume.is_foreign)
-  await prepareServedDir(mountPoint, root, dir, '755')
+  await prepareServedDir(mountPoint, root, dir, { mode: '755', owner: volume.owner })
   return dir
 }

@@ -130,7 +130,10 @@ export class VolumeDriver {
     await this.#refuseOtherSettings(existing, options)
   }
 
-  async #refuseOtherSettings({ name, volume }: DockerVolume, { encrypt, settings }: VolumeOptions) {
+  async #refuseOtherSettings(
+    { name, volume }: DockerVolume,
+    { encrypt, settings, labels }: VolumeOptions,
+  ) {
     const found = await this.#init.api.call('volume.show', {
       params: { name: volume },
       query: { usage: false },
@@ -140,10 +143,12 @@ export class VolumeDriver {
         next: `encrypt it: shoal volume set ${volume} --encrypt`,
       })
     }
-    const differing = firstDifference(driverSettings, found.settings, settings)
+    const setting = firstDifference(driverSettings, found.settings, settings)
+    const label = Object.keys(labels).find(key => found.labels[key] !== labels[key])
+    const differing = setting ? flagName(setting) : label && `the label ${label}`
     if (differing === undefined) return
     throw new ShoalError('exists', `volume ${name} already exists with other options`, {
-      why: `the difference is in: ${flagName(differing)}`,
+      why: `the difference is in: ${differing}`,
       next: 'omit the option, or change the volume with shoal volume set',
     })
   }
@@ -179,7 +184,12 @@ export class VolumeDriver {
     const size = options.size ?? this.#init.defaultSize
     const fs = options.fs ?? defaultFs
     checkFormattable(fs, size)
-    const labels = { [nameLabel]: name, [fsLabel]: fs, [peerLabel]: this.#selfName(state) }
+    const labels = {
+      ...options.labels,
+      [nameLabel]: name,
+      [fsLabel]: fs,
+      [peerLabel]: this.#selfName(state),
+    }
     const volume = { name: chooseVolumeName(state, name), size, policy: options.policy, labels }
     const { encrypt, settings } = options
     await this.#init.api.call('volume.create', {
@@ -188,28 +198,32 @@ export class VolumeDriver {
   }
 
   /**
-   * Creates a volume as a clone of the snapshot `from`. That may name its volume as the container
+   * Creates a volume as a clone of the volume or snapshot `from`. That may name the volume as the container
    * engine does, or as Shoal does.
    */
   async #clone(
     state: ClusterState,
     name: string,
     from: string,
-    { policy, encrypt, settings }: VolumeOptions,
+    { policy, encrypt, settings, labels: given }: VolumeOptions,
   ) {
-    const at = from.lastIndexOf('@')
-    const known = at > 0 ? this.#cached(from.slice(0, at)) : undefined
+    const isOfVolume = this.#cached(from) !== undefined || !from.includes('@')
+    const at = isOfVolume ? from.length : from.lastIndexOf('@')
+    const known = this.#cached(from.slice(0, at))
     if (known) refuseAmbiguous(known)
     const source = known ? `${known.volume}${from.slice(at)}` : from
-    const fs = fsLabelOf(findSnapshot(state, source).volume.labels)
+    const origin = isOfVolume ? findVolume(state, source) : findSnapshot(state, source).volume
+    const fs = fsLabelOf(origin.labels)
     const labels = {
+      ...given,
       [nameLabel]: name,
       [fsLabel]: fs,
       [fromLabel]: from,
       [peerLabel]: this.#selfName(state),
     }
     const body = { names: [chooseVolumeName(state, name)], policy, labels, encrypt, ...settings }
-    await this.#init.api.call('volume.clone', { params: { name: source }, body })
+    const operation = isOfVolume ? 'volume.clone_current' : 'volume.clone'
+    await this.#init.api.call(operation, { params: { name: source }, body })
   }
 
   /**

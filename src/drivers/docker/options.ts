@@ -4,7 +4,7 @@
 import { createHash } from 'node:crypto'
 import { checkCompressible } from '../../common/compressible.ts'
 import { ShoalError } from '../../common/errors.ts'
-import { engineNameLabel, isLabelValue, type Labels } from '../../common/labels.ts'
+import { checkLabels, engineNameLabel, isLabelValue, type Labels } from '../../common/labels.ts'
 import { isNewVolumeName } from '../../common/names.ts'
 import { flagName, parseSettings } from '../../common/settings/table.ts'
 import { onOrOff } from '../../common/settings/values.ts'
@@ -12,7 +12,7 @@ import { driverSettings, type VolumeSettings } from '../../common/settings/volum
 import { nearest } from '../../common/text/nearest.ts'
 import { shellQuote } from '../../common/text/shell-quote.ts'
 import { parseSize } from '../../common/units.ts'
-import { type ClusterState, isActive, peerName, policyName } from '../../data/state.ts'
+import { type ClusterState, isActive, isEncrypted, peerName, policyName } from '../../data/state.ts'
 import {
   type FileSystemType,
   fileSystemTypes,
@@ -32,17 +32,40 @@ const foreignFs = 'foreign'
 export const fromLabel = 'docker.from'
 /** The label that holds the name of the peer that has mounted the volume last, or else has created it. */
 export const peerLabel = 'docker.peer'
+/** The label that holds the owner of a new volume's directory, as `UID:GID`. */
+const ownerLabel = 'docker.owner'
+/** The label that holds the option `mount-options`. */
+const mountOptionsLabel = 'docker.mount-options'
 /** The file system of a volume that was created without the option `fs`. */
 export const defaultFs: FileSystemType = 'ext4'
 
 const optionNames = [
   'size',
   'fs',
+  'fstype',
+  'uid',
+  'gid',
+  'mount-options',
   'policy',
   'from',
   'encrypt',
   ...Object.keys(driverSettings).map(flagName),
 ]
+/** The start of an option that sets a label. */
+const labelPrefix = 'label.'
+/** Other options could name a device of the host, and a project's token can change the label. */
+const mountOptionNames = [
+  'noatime',
+  'nodiratime',
+  'lazytime',
+  'discard',
+  'sync',
+  'dirsync',
+  'nodev',
+  'noexec',
+  'nosuid',
+]
+const idMax = 2 ** 32 - 2
 const hashLength = 16
 const prefixLengthMax = 40
 
@@ -51,8 +74,10 @@ export interface VolumeOptions {
   size: number | null
   fs: FileSystemType | null
   policy: string | null
-  /** The snapshot to clone, as `VOLUME@SNAPSHOT`. */
+  /** What to clone, as `VOLUME` or `VOLUME@SNAPSHOT`. */
   from: string | null
+  /** The operator's labels, and those that hold the owner and the mount options. */
+  labels: Labels
   encrypt?: boolean
   settings: Partial<VolumeSettings>
 }
@@ -69,6 +94,10 @@ export interface DockerVolume {
   is_foreign?: boolean
   size: number
   fs: FileSystemType
+  /** The owner of its directory when that is created, as `UID:GID`. */
+  owner?: string
+  mount_options?: string[]
+  encrypted?: boolean
   policy: string
   /** The peer that has the volume attached. */
   peer: string | null
@@ -91,23 +120,32 @@ export function checkEngineName(name: string): void {
  * @throws ShoalError `usage` for an unknown option or a bad value.
  */
 export function parseOptions(options: Readonly<Record<string, string>>): VolumeOptions {
-  const unknown = Object.keys(options).find(key => !optionNames.includes(key))
+  const unknown = Object.keys(options).find(
+    key => !optionNames.includes(key) && !key.startsWith(labelPrefix),
+  )
   if (unknown !== undefined) {
     const near = nearest(unknown, optionNames)
     throw new ShoalError('usage', `unknown option "${unknown}"`, {
-      next: near ? `did you mean ${near}?` : `the options are ${optionNames.join(', ')}`,
+      next: near
+        ? `did you mean ${near}?`
+        : `the options are ${optionNames.join(', ')} and ${labelPrefix}KEY`,
     })
   }
-  const { size, fs, policy, from } = options
+  const { size, fstype, fs = fstype, uid, gid, policy, from } = options
+  if (fs !== (fstype ?? fs)) throw new ShoalError('usage', 'the options fs and fstype differ')
   if (fs !== undefined && !isFileSystemType(fs)) {
     throw new ShoalError('usage', `unknown file system "${fs}"`, {
       next: `choose from ${fileSystemTypes.join(', ')}`,
     })
   }
-  if (from !== undefined && (size ?? fs) !== undefined) {
-    throw new ShoalError('usage', 'a clone has the size and the file system of its snapshot', {
-      next: 'omit the options size and fs',
-    })
+  if (from !== undefined && (size ?? fs ?? uid ?? gid) !== undefined) {
+    throw new ShoalError(
+      'usage',
+      'a clone has the size, the file system and the owner of its source',
+      {
+        next: 'omit the options size, fs, uid and gid',
+      },
+    )
   }
   // The engine passes an empty value for `-o NAME`.
   const texts = Object.fromEntries(
@@ -117,12 +155,55 @@ export function parseOptions(options: Readonly<Record<string, string>>): VolumeO
   const encrypt = texts.encrypt === undefined ? undefined : onOrOff.parse(texts.encrypt, 'encrypt')
   checkCompressible({ ...settings, encrypt })
   return {
-    size: size === undefined ? null : parseSize(size),
+    // Other plugins write the unit GiB as Gi.
+    size: size === undefined ? null : parseSize(size.replace(/^(\d.*i)$/, '$1B')),
     fs: fs ?? null,
     policy: policy ?? null,
     from: from ?? null,
+    labels: parseLabelOptions(options),
     encrypt,
     settings,
+  }
+}
+
+/** Returns the labels that the options give to a new volume. */
+function parseLabelOptions(options: Readonly<Record<string, string>>): Labels {
+  const labels = new Map<string, string>()
+  for (const [option, value] of Object.entries(options)) {
+    if (!option.startsWith(labelPrefix)) continue
+    const key = option.slice(labelPrefix.length)
+    if (/^(docker|shoal)\./.test(key))
+      throw new ShoalError('usage', `the label ${key} is reserved`, { next: 'choose another key' })
+    labels.set(key, value)
+  }
+  const { uid, gid, 'mount-options': mountOptions } = options
+  if ((uid ?? gid) !== undefined)
+    labels.set(ownerLabel, `${parseId('uid', uid)}:${parseId('gid', gid)}`)
+  if (mountOptions !== undefined) labels.set(mountOptionsLabel, checkMountOptions(mountOptions))
+  return checkLabels(Object.fromEntries(labels))
+}
+
+function parseId(option: string, text = '0'): number {
+  if (/^\d+$/.test(text) && Number(text) <= idMax) return Number(text)
+  throw new ShoalError('usage', `invalid ${option} "${text}"`, {
+    next: 'give the number that the container uses, such as 1000',
+  })
+}
+
+function checkMountOptions(text: string): string {
+  const unknown = text.split(',').find(one => !mountOptionNames.includes(one))
+  if (unknown === undefined) return text
+  throw new ShoalError('usage', `unsupported mount option "${unknown}"`, {
+    next: `choose from ${mountOptionNames.join(', ')}`,
+  })
+}
+
+/** Returns the owner and the mount options that labels state. It ignores values that Create would refuse. */
+function mountSettingsOf(labels: Labels): Pick<DockerVolume, 'owner' | 'mount_options'> {
+  const { [ownerLabel]: owner = '', [mountOptionsLabel]: options = '' } = labels
+  return {
+    ...(/^\d+:\d+$/.test(owner) && { owner }),
+    mount_options: options.split(',').filter(one => mountOptionNames.includes(one)),
   }
 }
 
@@ -199,6 +280,8 @@ export function dockerVolumes(state: ClusterState): DockerVolume[] {
       is_foreign: fsLabelOf(record.labels) === foreignFs,
       size: record.size_bytes,
       fs: isFileSystemType(fs) ? fs : defaultFs,
+      ...mountSettingsOf(record.labels),
+      encrypted: isEncrypted(record),
       policy: policyName(state, record.policy),
       peer: record.attachments[0] ? peerName(state, record.attachments[0].peer) : null,
       created_ms: record.created_ms,

@@ -11,6 +11,7 @@ import {
   readdirSync,
   readFileSync,
   rmSync,
+  statSync,
   symlinkSync,
   writeFileSync,
   writeSync,
@@ -412,6 +413,26 @@ plugin('the option from creates a clone, once', async () => {
   assert.match(await refused('Create', { Name: 'My DB', Opts }), 'is no clone of My DB@s')
 })
 
+plugin('the option from also clones the present content of a volume', async () => {
+  await create('My DB')
+  await ok('Create', { Name: 'db', Opts: { from: 'My DB', 'label.tier': 'test' } })
+  const { parent, labels } = volumes.record('db')
+  assert.equal([parent?.volume, labels.tier], [volumes.fixture.data.state!.volumes[0]!.id, 'test'])
+})
+
+plugin('options give a new volume its owner, its mount options and its labels', async () => {
+  const mounting = { fstype: 'ext4', uid: '1001', gid: '1002', 'mount-options': 'noatime,noexec' }
+  const Opts = { size: '32Mi', 'label.backup': 'nightly', ...mounting }
+  await ok('Create', { Name: 'db', Opts })
+  await ok('Create', { Name: 'db', Opts })
+  assert.match(await refused('Create', { Name: 'db', Opts: { uid: '7' } }), 'label docker.owner')
+  const path = await mount('a')
+  assert.equal([statSync(path).uid, statSync(path).gid], [1001, 1002])
+  const options = execFileSync('findmnt', ['-no', 'OPTIONS', dirname(path)], { encoding: 'utf8' })
+  assert.match(options, 'noexec,noatime')
+  assert.is(volumes.record('db').labels.backup, 'nightly')
+})
+
 plugin('the option compress switches compression on', async () => {
   await ok('Create', { Name: 'db', Opts: { compress: '' } })
   assert.is(volumes.fixture.data.state!.volumes[0]!.is_compressed, true)
@@ -447,8 +468,14 @@ plugin('bad options get a clear message and create nothing', async () => {
     [{ compress: 'true', encrypt: 'true' }, 'an encrypted volume cannot be compressed'],
     [{ policy: 'gold' }, 'policy gold does not exist'],
     [{ from: 'a@b' }, 'volume a does not exist'],
-    [{ from: 'a' }, 'VOLUME@NAME'],
-    [{ from: 'a@b', size: '1G' }, 'omit the options size and fs'],
+    [{ from: 'a' }, 'volume a does not exist'],
+    [{ fs: 'ext4', fstype: 'xfs' }, 'fs and fstype differ'],
+    [{ uid: 'postgres' }, 'invalid uid "postgres"'],
+    [{ gid: '' }, 'invalid gid ""'],
+    [{ 'mount-options': 'noatime,journal_dev=1' }, 'unsupported mount option "journal_dev=1"'],
+    [{ 'label.docker.name': 'other' }, 'is reserved'],
+    [{ 'label.Tier': 'gold' }, 'invalid label'],
+    [{ from: 'a@b', size: '1G' }, 'omit the options size, fs'],
   ]
   for (const [Opts, text] of cases)
     assert.match(await refused('Create', { Name: 'db', Opts }), text)

@@ -50,7 +50,7 @@ export class ShareVolume {
     ]
     await run('find', [this.mountPoint, ...former, '-exec', 'rm', '-r', '{}', '+'])
     // Any user may create files at first, as in /tmp. An existing directory keeps its mode.
-    await prepareServedDir(this.mountPoint, root, 'data', '1777')
+    await prepareServedDir(this.mountPoint, root, 'data', { mode: '1777' })
     await run('mkdir', ['-p', '-m', '700', this.stateDir])
   }
 
