@@ -1,5 +1,6 @@
-// Deliberate faults of the control plane, which its simulator must detect
-// (docs/internals/control-simulator.md). Only a test can activate one: no setting or variable does.
+// Deliberate faults of the control plane, which its simulators must detect
+// (docs/internals/control-simulator.md, docs/internals/gossip-simulator.md). Only a test can activate one:
+// no setting or variable does.
 
 /**
  * The mutants, which are deliberate bugs that the tests must catch, each with a description of its
@@ -55,6 +56,17 @@ export const mutants = {
   ImageDeleted: 'the backup of an image is deleted although those of a clone build on it',
   ImageUnequal: 'a clone builds on a backup of its image that has other content than its snapshot',
   ImageLocksEnd: 'the backup of a clone builds on one of its image whose locks end',
+  GossipNeverRenews: 'a peer of a large cluster dials only while it has too few links',
+  GossipAnnouncesAddresses: 'a peer sends all addresses of its machine to each neighbour',
+  GossipKeepsMuteLink: 'a connection that has never delivered anything stays open',
+  GossipKeepsSilentLink: 'a link that has stopped delivering stays open',
+  GossipWithoutRing: 'messages travel only through the mesh of gossipsub',
+  GossipKeepsSurplusLinks: 'the links that a measurement has opened stay open',
+  GossipSyncListsAll: 'every sync lists all records',
+  GossipAsksAllPeers: 'a measurement of the I/O asks every peer of a large cluster',
+  GossipWithoutHeartbeats: 'an idle link carries nothing',
+  GossipIgnoresAges: 'a peer learns nothing about other members from a heartbeat',
+  GossipToleratesForgeries: 'the sender of an invalid record is not penalized',
 } as const
 
 /** The name of a deliberate bug that a test can activate. */

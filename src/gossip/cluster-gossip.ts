@@ -4,24 +4,23 @@
 import type { Clock } from '../common/clock.ts'
 import type { Log } from '../common/log.ts'
 import type { Loop, Loops } from '../common/loop.ts'
+import { mutant } from '../common/mutants.ts'
 import type { Random } from '../common/random.ts'
-import { fullMeshMax } from './limits.ts'
-import { DialScheduler } from './membership/dial-scheduler.ts'
-import { FailureDetector, type Presence, silenceMsMax } from './membership/failure-detector.ts'
+import { SyncScheduler } from './anti-entropy/sync-scheduler.ts'
+import { Heartbeats } from './heartbeats.ts'
+import { IoSurvey } from './io-survey.ts'
+import { DialScheduler, inRingOrder, type Overlay } from './membership/dial-scheduler.ts'
+import { FailureDetector, type Presence } from './membership/failure-detector.ts'
 import type { Identity } from './membership/identity.ts'
 import { signerOf } from './membership/keys.ts'
+import { LinkTable } from './membership/link-table.ts'
 import { type Member, MemberTable } from './membership/member-table.ts'
+import { type GossipTimes, type Timeouts, timeoutsOf } from './membership/timing.ts'
 import { GossipNode, type OnDelta } from './network/node.ts'
 import type { MeasureIo } from './network/stats-stream.ts'
 import { RecordExchange } from './record-exchange.ts'
+import { isBenign, RecordError } from './records/errors.ts'
 import type { DigestBody, EventBody, GossipRecord } from './records/types.ts'
-
-/** The settings `gossip.digest_interval`, `gossip.sync_interval` and `gossip.down_after`. */
-export interface GossipTimes {
-  digestMs: number
-  syncMs: number
-  downAfterMs: number
-}
 
 /** Configuration of `ClusterGossip`. The callbacks report only new information from other peers. */
 export interface ClusterGossipInit {
@@ -55,33 +54,54 @@ export interface PeerPresence {
 const tickMs = 1_000
 /** Tick interval while all members are up, when there is nothing to probe or dial. */
 const idleTickMs = 5_000
+/** The shortest time between two ticks, which limits the rate of replies to probes. */
+const tickGapMsMin = 250
 /** Maximum number of refused non-members that are remembered and logged. */
 const refusedPeersMax = 1_024
 
 /**
- * Runs this peer's gossip with the other members. This peer's part in the cluster's gossip. It owns
- * the libp2p node, the member table, the records, the failure detector and their loop.
+ * Runs this peer's gossip with the other members. It owns the libp2p node, the tables of members and
+ * links, the records, the failure detector and their loop.
  */
 export class ClusterGossip {
   readonly #init: ClusterGossipInit
   readonly #members = new MemberTable()
+  readonly #links = new LinkTable()
+  readonly #detector = new FailureDetector()
   readonly #records: RecordExchange
-  readonly #detector: FailureDetector
+  readonly #heartbeats: Heartbeats
   readonly #dials: DialScheduler
-  readonly #probing = new Set<string>()
-  #node: GossipNode | undefined
+  readonly #syncs: SyncScheduler
+  readonly #survey: IoSurvey
   readonly #loop: Loop
-  #nextSyncMs = 0
-  #lastPresence = ''
+  #timeouts: Timeouts
+  #node: GossipNode | undefined
+  /** The last digest that this peer has published. */
+  #digest: DigestBody | undefined
+  /** The presences that `onPresence` has last announced. */
+  #announced: PeerPresence[] = []
   readonly #refusedPeers = new Set<string>()
 
   constructor(init: ClusterGossipInit) {
-    const { clusterId, self, identity, clock, log } = init
+    const { clusterId, self, identity, times, clock, random, log } = init
     this.#init = init
     const pass = () => this.#tick()
-    this.#loop = init.loops.create({ task: 'watch the gossip peers', pass, retryMs: tickMs })
-    this.#detector = new FailureDetector(clock.monotonicMs())
-    this.#dials = new DialScheduler(self, init.random)
+    const task = 'watch the gossip peers'
+    this.#loop = init.loops.create({ task, pass, retryMs: tickMs, gapMs: tickGapMsMin })
+    this.#timeouts = timeoutsOf(0, times, false)
+    const known = { members: this.#members, detector: this.#detector }
+    this.#heartbeats = new Heartbeats({ self, random, ...known }, clock.monotonicMs())
+    this.#dials = new DialScheduler(self, random)
+    this.#syncs = new SyncScheduler(times.syncMs, random, peer => this.#sync(peer))
+    this.#survey = new IoSurvey({
+      members: this.#members,
+      isUp: peer => this.#presenceOf(peer, clock.monotonicMs()) === 'up',
+      ask: async (peer, request, onReply) => {
+        const peerId = this.#members.peerIdOf(peer)!
+        await this.#node?.measureIo(peerId, this.#members.multiaddrsOf(peer), request, onReply)
+      },
+      measureLocal: init.onMeasureIo,
+    })
     this.#records = new RecordExchange({
       clusterId,
       self,
@@ -89,6 +109,7 @@ export class ClusterGossip {
       members: this.#members,
       clock,
       onRecord: record => this.#dispatch(record),
+      onSuperseded: () => this.#digest && this.publishDigest(this.#digest),
       onError: (error, sender) => log.debug({ code: error.code, sender }, error.message),
     })
   }
@@ -110,13 +131,17 @@ export class ClusterGossip {
       onNonMember: peerId => this.#logRefusal(peerId),
       onRecord: (bytes, sender) => this.#records.receive(bytes, sender),
       onDelta: this.#init.onDelta,
-      onConnect: (peerId, isDialler) => this.#onConnect(peerId, isDialler),
-      onDisconnect: peerId => this.#onDisconnect(peerId),
+      onHeartbeat: (bytes, sender) => this.#onHeartbeat(bytes, sender),
+      onOpen: (peerId, isDialler) => this.#onOpen(peerId, isDialler),
+      onDelivery: peerId => this.#onDelivery(peerId),
+      onClose: peerId => this.#onClose(this.#members.peerOf(peerId)),
       source: this.#records,
-      onMeasureIo: this.#init.onMeasureIo,
+      onSyncNews: () => this.#syncs.hadNews(clock.monotonicMs()),
+      onStatsRequest: request => this.#survey.answer(request),
+      onStatsStream: peerId => this.#onStatsStream(peerId),
       // In a full mesh a forwarded digest would be a duplicate. A peer that missed the original
       // receives it in a sync.
-      shouldForward: kind => kind !== 'digest' || this.#members.size > fullMeshMax,
+      shouldForward: kind => kind !== 'digest' || !this.#members.isFullMesh,
     })
     log.info({ peer_id: this.#node.peerId, listen }, 'gossip is listening')
     this.#loop.wake()
@@ -134,29 +159,30 @@ export class ClusterGossip {
     this.#loop.stop()
     const node = this.#node
     this.#node = undefined
-    const last = this.#records.newest('digest', this.#init.self)?.body
-    if (node && last?.kind === 'digest') {
-      const bytes = this.#records.create({ ...last, state: 'leaving' })
+    if (node && this.#digest) {
+      const bytes = this.#records.create({ ...this.#digest, state: 'leaving' })
       await node.publish('digest', bytes).catch(() => undefined)
     }
     await node?.stop()
   }
 
-  /** Applies the members from the cluster state. */
-  update(members: readonly Member[]): void {
-    const changed = this.#members.replace(members)
-    const isMember = (peer: number) => this.#members.has(peer)
-    this.#records.pruneNonMembers()
-    this.#detector.keepOnly(isMember)
-    this.#dials.keepOnly(isMember)
+  /** Applies the members from the cluster state. `hasOldPeers` is that of `GossipView`. */
+  update(members: readonly Member[], hasOldPeers = false): void {
     const nowMs = this.#init.clock.monotonicMs()
-    for (const peer of changed) this.#dials.resetBackoff(peer, nowMs)
+    const changed = this.#members.replace(members)
+    this.#timeouts = timeoutsOf(this.#members.size, this.#init.times, hasOldPeers)
+    this.#records.pruneNonMembers()
+    this.#detector.track(this.#members.peers(), nowMs)
     this.#node?.disconnectNonMembers()
+    this.#detectClosedLinks()
+    this.#dials.keepOnly(peer => this.#members.has(peer))
+    for (const peer of changed) this.#dials.resetBackoff(peer, nowMs)
     this.#dial()
     if (changed.length > 0) this.#loop.wake(tickMs)
   }
 
   publishDigest(digest: DigestBody): void {
+    this.#digest = digest
     this.#publish(digest)
   }
 
@@ -169,32 +195,28 @@ export class ClusterGossip {
     this.#node?.publish('log', bytes).catch(() => undefined)
   }
 
-  /**
-   * Asks `peer` to measure its I/O for `windowMs`, and returns its reply. Rejects at once if the
-   * peer is not up, and otherwise if the reply is late.
-   */
-  async measureIo(peer: number, windowMs: number): Promise<unknown> {
-    const peerId = this.#members.peerIdOf(peer)
-    const isUp = this.peers().some(one => one.peer === peer && one.presence === 'up')
-    if (!this.#node || peerId === undefined || !isUp) throw new Error(`peer ${peer} is not up`)
-    return this.#node.measureIo(peerId, this.#members.multiaddrsOf(peer), windowMs)
+  /** Returns the I/O statistics of other peers, like `IoSurvey.collect`. */
+  measureIo(peers: readonly number[], windowMs: number): Promise<Map<number, unknown>> {
+    return this.#survey.collect(peers, windowMs)
   }
 
   /** Returns the presence of every member except this peer. */
   peers(): PeerPresence[] {
-    const { self, clock, times } = this.#init
-    const nowMs = clock.monotonicMs()
-    const silenceMs = silenceMsMax(this.#members.size, times.downAfterMs, times.digestMs)
-    const isMesh = this.#members.size <= fullMeshMax
-    const isNeighbour = (peer: number) => isMesh && this.#members.multiaddrsOf(peer).length > 0
+    const nowMs = this.#init.clock.monotonicMs()
     return this.#members
       .peers()
-      .filter(peer => peer !== self)
+      .filter(peer => peer !== this.#init.self)
       .map(peer => ({
         peer,
-        isConnected: this.#detector.isConnected(peer),
-        presence: this.#detector.presence(peer, nowMs, silenceMs, isNeighbour(peer)),
+        isConnected: this.#links.isConnected(peer),
+        presence: this.#presenceOf(peer, nowMs),
       }))
+  }
+
+  #presenceOf(peer: number, nowMs: number): Presence {
+    const isWatched = this.#members.isFullMesh || this.#timeouts.usesHeartbeats
+    const isExpected = isWatched && this.#members.multiaddrsOf(peer).length > 0
+    return this.#detector.presence(peer, nowMs, this.#timeouts, isExpected)
   }
 
   #publish(body: DigestBody | EventBody): void {
@@ -215,90 +237,129 @@ export class ClusterGossip {
     }
   }
 
-  #onConnect(peerId: string, isDialler: boolean): void {
+  #onHeartbeat(bytes: Uint8Array, sender: string): 'ignore' | 'reject' {
+    try {
+      this.#heartbeats.receive(bytes, this.#init.clock.monotonicMs())
+    } catch (thrown) {
+      if (!(thrown instanceof RecordError)) throw thrown
+      this.#init.log.debug({ code: thrown.code, sender }, thrown.message)
+      if (!isBenign(thrown.code)) return 'reject'
+    }
+    if (this.#heartbeats.isReplyOwed) this.#loop.wake()
+    return 'ignore'
+  }
+
+  #onOpen(peerId: string, isDialler: boolean): void {
+    const peer = this.#members.peerOf(peerId)
+    if (peer !== undefined) this.#links.opened(peer, isDialler, this.#init.clock.monotonicMs())
+  }
+
+  #onDelivery(peerId: string): void {
     const peer = this.#members.peerOf(peerId)
     if (peer === undefined) return
     const nowMs = this.#init.clock.monotonicMs()
+    this.#detector.wasAlive(peer, nowMs)
+    if (!this.#links.delivered(peer, nowMs)) return
     this.#dials.connected(peer, nowMs)
     this.#detector.connected(peer, nowMs)
-    this.#reportPresenceChange()
-    if (isDialler) this.#sync(peerId)
+    this.#onLinksChanged()
+    if (this.#links.open.get(peer)?.isOutbound) this.#syncs.enqueue(peer)
   }
 
-  #onDisconnect(peerId: string): void {
-    const peer = this.#members.peerOf(peerId)
-    if (peer === undefined || !this.#detector.isConnected(peer)) return
+  #onClose(peer: number | undefined): void {
+    if (peer === undefined) return
+    const wasConnected = this.#links.isConnected(peer)
+    this.#links.closed(peer)
+    this.#loop.wake(tickMs)
+    if (!wasConnected) return
     const nowMs = this.#init.clock.monotonicMs()
     this.#dials.disconnected(peer, nowMs)
     this.#detector.disconnected(peer, nowMs)
-    this.#reportPresenceChange()
-    this.#loop.wake(tickMs)
+    this.#onLinksChanged()
+  }
+
+  #onLinksChanged(): void {
+    this.#closeRing()
+    // In a larger cluster, links come and go without any effect on the presences.
+    if (this.#members.isFullMesh) this.#reportPresenceChange()
+  }
+
+  #onStatsStream(peerId: string): void {
+    const peer = this.#members.peerOf(peerId)
+    if (peer !== undefined) this.#links.measured(peer, this.#init.clock.monotonicMs())
   }
 
   /** Runs one round of the gossip loop, and returns the time in ms until the next one. */
   #tick(): number {
-    if (!this.#node) return Infinity
-    this.#detectClosedConnections()
-    this.#probeSilent()
+    const node = this.#node
+    if (!node) return Infinity
+    const nowMs = this.#init.clock.monotonicMs()
+    this.#detector.tick(nowMs)
+    this.#detectClosedLinks()
+    const hasStreams = (peer: number) => node.hasStreams(this.#members.peerIdOf(peer)!)
+    const { probe, close } = this.#links.review(this.#timeouts.linkMs, hasStreams, nowMs)
+    for (const peer of close) this.#disconnect(peer, 'the link delivers nothing')
+    for (const peer of this.#dials.surplus(this.#overlay(nowMs), nowMs))
+      this.#disconnect(peer, 'the link is no longer needed')
+    const heartbeat = this.#heartbeats.due(probe, nowMs)
+    // The neighbours close a link on which no heartbeat can be sent.
+    if (heartbeat) node.publish('heartbeat', heartbeat).catch(() => undefined)
     this.#dial()
+    this.#closeRing()
     this.#reportPresenceChange()
-    this.#syncIfDue()
-    if (!this.#isIdle()) return tickMs
-    const untilSyncMs = this.#nextSyncMs - this.#init.clock.monotonicMs()
-    return Math.min(idleTickMs, Math.max(tickMs, untilSyncMs))
+    this.#syncs.tick(this.#links.connected(), nowMs)
+    const isIdle = this.#members.isFullMesh && this.#announced.every(one => one.presence === 'up')
+    if (!isIdle || probe.length > 0) return tickMs
+    return Math.min(idleTickMs, Math.max(tickMs, this.#syncs.nextMs - nowMs))
   }
 
-  #isIdle(): boolean {
-    const isMesh = this.#members.size <= fullMeshMax
-    return isMesh && this.peers().every(one => one.presence === 'up')
-  }
-
-  #syncIfDue(): void {
-    const { clock, times, random } = this.#init
-    const nowMs = clock.monotonicMs()
-    if (nowMs < this.#nextSyncMs) return
-    this.#nextSyncMs = nowMs + times.syncMs * (0.75 + random.fraction() / 2)
-    const connected = this.#members.peers().filter(peer => this.#detector.isConnected(peer))
-    const chosen = connected[Math.floor(random.fraction() * connected.length)]
-    const peerId = chosen === undefined ? undefined : this.#members.peerIdOf(chosen)
-    if (peerId !== undefined) this.#sync(peerId)
-  }
-
-  /** Detects connections that closed during setup, for which libp2p emits no disconnect event. */
-  #detectClosedConnections(): void {
+  /**
+   * Detects the links of former members, and connections that closed during setup, for which libp2p
+   * emits no event.
+   */
+  #detectClosedLinks(): void {
     const open = this.#node?.connectedPeerIds()
-    for (const peer of this.#members.peers()) {
-      const peerId = this.#members.peerIdOf(peer)!
-      if (this.#detector.isConnected(peer) && !open?.has(peerId)) this.#onDisconnect(peerId)
-    }
-  }
-
-  #probeSilent(): void {
-    for (const { peer, isConnected, presence } of this.peers()) {
+    for (const peer of this.#links.open.keys()) {
       const peerId = this.#members.peerIdOf(peer)
-      if (!isConnected || presence !== 'suspect' || peerId === undefined) continue
-      if (this.#probing.has(peerId)) continue
-      this.#probing.add(peerId)
-      void this.#node?.probe(peerId).then(hasAnswered => {
-        this.#probing.delete(peerId)
-        if (hasAnswered) this.#detector.answered(peer, this.#init.clock.monotonicMs())
-      })
+      if (peerId === undefined || !open?.has(peerId)) this.#onClose(peer)
     }
   }
 
-  #sync(peerId: string): void {
-    this.#node
+  #disconnect(peer: number, reason: string): void {
+    this.#init.log.debug({ peer, reason }, 'closing a gossip link')
+    this.#node?.disconnect(this.#members.peerIdOf(peer)!, reason)
+  }
+
+  /** Forwards every message to the next neighbour in the ring, so that a split mesh still reaches all. */
+  #closeRing(): void {
+    if (mutant('GossipWithoutRing')) return
+    const neighbours = inRingOrder(this.#links.connected(), this.#init.self)
+    this.#node?.forwardTo(neighbours.flatMap(peer => this.#members.peerIdOf(peer) ?? []))
+  }
+
+  async #sync(peer: number): Promise<void> {
+    const peerId = this.#members.peerIdOf(peer)
+    // The peer may have been removed while its sync was queued.
+    if (peerId === undefined) return
+    await this.#node
       ?.sync(peerId)
       .catch(thrown => this.#init.log.debug({ err: thrown }, 'gossip sync failed'))
+  }
+
+  #overlay(nowMs: number): Overlay {
+    const { dialable: members, isFullMesh } = this.#members
+    const isDown = (peer: number) => this.#presenceOf(peer, nowMs) === 'down'
+    return { members, isFullMesh, links: this.#links, isDown }
   }
 
   #dial(): void {
     const node = this.#node
     if (!node) return
     const { clock } = this.#init
-    const isConnected = (peer: number) => this.#detector.isConnected(peer)
-    for (const peer of this.#dials.due(this.#members.peers(), isConnected, clock.monotonicMs()))
-      this.#dialOne(node, peer)
+    const nowMs = clock.monotonicMs()
+    for (const peer of this.#dials.due(this.#overlay(nowMs), nowMs))
+      node
+        .dial(this.#members.peerIdOf(peer)!, this.#members.multiaddrsOf(peer))
         .catch(() => undefined)
         .finally(() => {
           this.#dials.dialled(peer, clock.monotonicMs())
@@ -306,18 +367,12 @@ export class ClusterGossip {
         })
   }
 
-  async #dialOne(node: GossipNode, peer: number): Promise<void> {
-    const addresses = this.#members.multiaddrsOf(peer)
-    const peerId = this.#members.peerIdOf(peer)
-    if (peerId !== undefined && addresses.length > 0) await node.dial(peerId, addresses)
-  }
-
   #reportPresenceChange(): void {
-    const now = this.peers()
-      .map(one => `${one.peer}${one.presence}`)
-      .join()
-    if (now === this.#lastPresence) return
-    this.#lastPresence = now
+    const [before, now] = [this.#announced, this.peers()]
+    const isAsBefore = ({ peer, presence }: PeerPresence, at: number) =>
+      before[at]!.peer === peer && before[at]!.presence === presence
+    if (now.length === before.length && now.every(isAsBefore)) return
+    this.#announced = now
     this.#init.onPresence()
   }
 }

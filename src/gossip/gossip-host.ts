@@ -5,10 +5,11 @@ import { ShoalError, toShoalError } from '../common/errors.ts'
 import type { Log } from '../common/log.ts'
 import type { Loops } from '../common/loop.ts'
 import type { Random } from '../common/random.ts'
-import type { ClusterGossip, GossipTimes, PeerPresence } from './cluster-gossip.ts'
+import type { ClusterGossip, PeerPresence } from './cluster-gossip.ts'
 import { loadIdentity } from './membership/identity.ts'
 import type { Member } from './membership/member-table.ts'
 import { toMultiaddr } from './membership/multiaddr.ts'
+import type { GossipTimes } from './membership/timing.ts'
 import type { OnDelta } from './network/node.ts'
 import type { MeasureIo } from './network/stats-stream.ts'
 import type { DigestBody, EventBody } from './records/types.ts'
@@ -20,6 +21,8 @@ export interface GossipView {
   /** Whether this peer is the leader, which publishes the log. */
   isLeader: boolean
   members: readonly Member[]
+  /** Whether a member may run release 3.0, which sends no heartbeats. */
+  hasOldPeers: boolean
 }
 
 /** Configuration of `GossipHost`. `identityPath` is the peer's key file. */
@@ -38,13 +41,15 @@ export interface GossipHostInit {
 const retryMs = 5_000
 
 /**
- * The daemon's handle on gossip. Each `on…` method sets the single callback for its event. Records
- * that are published while gossip is not running are dropped.
+ * The daemon's handle on gossip. Each `on…` method sets the single callback for its event. Events
+ * and deltas that are published while gossip is not running are dropped.
  */
 export class GossipHost {
   readonly #init: GossipHostInit
   #running: { clusterId: string; self: number; gossip: ClusterGossip } | undefined
   #view: GossipView | null = null
+  /** The newest digest, if gossip was still starting. The next one may be many minutes away. */
+  #unpublished: DigestBody | undefined
   #isStopped = false
   #isRestarting = false
   #notBeforeMs = 0
@@ -86,8 +91,9 @@ export class GossipHost {
    */
   update(view: GossipView | null): void {
     this.#view = view
+    if (!view) this.#unpublished = undefined
     if (this.#matchesView()) {
-      if (view) this.#running?.gossip.update(view.members)
+      if (view) this.#running?.gossip.update(view.members, view.hasOldPeers)
       return
     }
     if (this.#isRestarting || this.#init.clock.monotonicMs() < this.#notBeforeMs) return
@@ -98,7 +104,8 @@ export class GossipHost {
   }
 
   publishDigest(digest: DigestBody): void {
-    this.#running?.gossip.publishDigest(digest)
+    if (this.#running) this.#running.gossip.publishDigest(digest)
+    else this.#unpublished = digest
   }
 
   publishEvent(event: EventBody): void {
@@ -114,13 +121,9 @@ export class GossipHost {
     return this.#running !== undefined && this.#view?.isLeader === true
   }
 
-  /**
-   * Asks another peer for its I/O figures, like `ClusterGossip.measureIo`. It also rejects while
-   * gossip is not running.
-   */
-  async measureIo(peer: number, windowMs: number): Promise<unknown> {
-    if (!this.#running) throw new Error('gossip is not running')
-    return this.#running.gossip.measureIo(peer, windowMs)
+  /** Returns the I/O statistics of other peers, of which there are none while gossip is not running. */
+  async measureIo(peers: readonly number[], windowMs: number): Promise<Map<number, unknown>> {
+    return this.#running?.gossip.measureIo(peers, windowMs) ?? new Map()
   }
 
   /** Returns the presence of every other member, or nothing while gossip is not running. */
@@ -178,12 +181,14 @@ export class GossipHost {
       onPresence: () => this.#onPresence(),
       onMeasureIo: windowMs => this.#onMeasureIo(windowMs),
     })
-    gossip.update(view.members)
+    gossip.update(view.members, view.hasOldPeers)
     await gossip.start()
     this.#running = { clusterId, self, gossip }
     // Apply any view that arrived during startup.
     const latest = this.#view
-    if (latest && this.#matchesView()) gossip.update(latest.members)
+    if (latest && this.#matchesView()) gossip.update(latest.members, latest.hasOldPeers)
+    if (this.#unpublished) gossip.publishDigest(this.#unpublished)
+    this.#unpublished = undefined
     this.#onPresence()
   }
 

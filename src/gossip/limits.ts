@@ -30,10 +30,14 @@ export const summaryEntriesMax = 32_768
 export const syncBytesMax = 1024 * 1024
 /** Maximum record bytes that one side sends in a sync. The rest waits for the next sync. */
 export const syncRecordBytesMax = 512 * 1024
-/** Timeout of a whole sync, and of a ping. */
+/** Number of groups of records whose fingerprints two peers compare before they list any record. */
+export const syncGroups = 64
+/** Timeout of a whole sync, and of the reply to a probe. */
 export const requestTimeoutMs = 5_000
 /** Maximum size of a reply with I/O statistics. */
 export const statsBytesMax = 4 * 1024 * 1024
+/** The most peers whose I/O statistics one of them collects for a requester. */
+export const statsGroupMax = 32
 /** Time beyond the measuring interval in which a reply with I/O statistics must arrive. */
 export const statsGraceMs = 1_500
 /** Time after which the responder aborts a statistics stream. It exceeds the longest interval. */
@@ -42,8 +46,12 @@ export const statsStreamMsMax = 15_000
 export const inboundBytesMax = 256 * 1024
 /** The largest number of peers at which every peer keeps a gossip connection to every other. */
 export const fullMeshMax = 100
-/** Number of connections that a peer maintains in a larger cluster. */
-export const sparseConnections = 32
+/** Number of random members that a peer dials in a larger cluster. On average, as many dial it. */
+export const randomLinks = 8
+/** Mean time between two heartbeats in a cluster that is not fully connected. */
+export const heartbeatMs = 15_000
+/** Maximum size of a heartbeat's body after decompression. */
+export const heartbeatBytesMax = 256 * 1024
 /** Maximum number of concurrent dials. */
 export const concurrentDialsMax = 8
 /** The most addresses of one member that gossip uses. Further ones are ignored. */

@@ -3,13 +3,14 @@
 // network.
 import type { Clock } from '../common/clock.ts'
 import type { SyncSource } from './anti-entropy/sync-stream.ts'
+import { syncRecordBytesMax } from './limits.ts'
 import type { Signer } from './membership/keys.ts'
 import type { MemberTable } from './membership/member-table.ts'
 import type { Verdict } from './network/node.ts'
 import { isBenign, RecordError } from './records/errors.ts'
 import { decodeRecord, encodeRecord } from './records/record-codec.ts'
-import { RecordStore, type SummaryEntry } from './records/record-store.ts'
-import type { Body, GossipRecord, Kind } from './records/types.ts'
+import { RecordStore, type Scope, type SummaryEntry } from './records/record-store.ts'
+import type { Body, GossipRecord } from './records/types.ts'
 
 /** Dependencies of `RecordExchange`. `self` is this peer's ID. */
 export interface RecordExchangeInit {
@@ -20,6 +21,8 @@ export interface RecordExchangeInit {
   clock: Clock
   /** Called once for each new record of another peer. */
   onRecord: (record: GossipRecord) => void
+  /** Called when other peers hold a record of this peer that supersedes those it has published. */
+  onSuperseded: () => void
   /** Called for each record that fails to decode or verify, with its sender. */
   onError: (error: RecordError, sender: string) => void
 }
@@ -70,16 +73,16 @@ export class RecordExchange implements SyncSource {
     for (const bytes of records) this.receive(bytes, 'a neighbour')
   }
 
-  summary(): SummaryEntry[] {
-    return this.#store.summary()
+  fingerprints(): Uint32Array {
+    return this.#store.fingerprints()
   }
 
-  missing(summary: readonly SummaryEntry[]): Uint8Array[] {
-    return this.#store.missing(summary)
+  summary(scope: Scope): SummaryEntry[] {
+    return this.#store.summary(scope)
   }
 
-  newest(kind: Exclude<Kind, 'event'>, peer: number): GossipRecord | undefined {
-    return this.#store.newest(kind, peer)
+  missing(summary: readonly SummaryEntry[], scope: Scope): Uint8Array[] {
+    return this.#store.missing(summary, syncRecordBytesMax, scope)
   }
 
   /** Drops the records of peers that are no longer in the member table. */
@@ -88,13 +91,16 @@ export class RecordExchange implements SyncSource {
   }
 
   #accept(record: GossipRecord, bytes: Uint8Array): boolean {
-    if (record.origin.peer === this.#init.self) {
-      this.#raiseIncarnation(record.origin.incarnation)
-      return false
-    }
+    const { origin, body } = record
     // Copy the bytes: they are a view of a network buffer that may be reused, or would be retained
     // whole.
-    if (!this.#store.offer({ ...record, bytes: Uint8Array.from(bytes) })) return false
+    const stored = { origin, body: { kind: body.kind }, bytes: Uint8Array.from(bytes) }
+    if (!this.#store.offer(stored)) return false
+    // Records of this peer's earlier runs are stored too, or every sync would send them again.
+    if (origin.peer === this.#init.self) {
+      this.#raiseIncarnation(origin.incarnation)
+      return false
+    }
     this.#init.onRecord(record)
     return true
   }
@@ -106,5 +112,6 @@ export class RecordExchange implements SyncSource {
   #raiseIncarnation(incarnation: number): void {
     if (incarnation <= this.#incarnation || incarnation >= Number.MAX_SAFE_INTEGER) return
     this.#incarnation = incarnation + 1
+    this.#init.onSuperseded()
   }
 }

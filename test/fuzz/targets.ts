@@ -4,8 +4,13 @@ import { deepStrictEqual, ok } from 'node:assert'
 import { ShoalError } from '../../src/common/errors.ts'
 import { FrameDecoder } from '../../src/data/frame.ts'
 import { parseVolumeGroup } from '../../src/filesystems/lvm-metadata.ts'
-import { decodeRecords, decodeSummary } from '../../src/gossip/anti-entropy/sync-codec.ts'
+import {
+  decodeFingerprints,
+  decodeRecords,
+  decodeSummary,
+} from '../../src/gossip/anti-entropy/sync-codec.ts'
 import { RecordError } from '../../src/gossip/records/errors.ts'
+import { decodeHeartbeat } from '../../src/gossip/records/heartbeat-codec.ts'
 import { decodeRecord } from '../../src/gossip/records/record-codec.ts'
 
 /** Returns the result of `parse`, or null if it throws the documented kind of error. */
@@ -18,12 +23,14 @@ function attempt<T>(expected: abstract new (...args: never[]) => Error, parse: (
   }
 }
 
-/** The input is a gossip record or a sync message. Any cluster ID and signature are accepted. */
+/** The input is a gossip record, a sync message or a heartbeat. Any cluster ID and signature are accepted. */
 function gossip(input: Buffer): void {
   const clusterId = input.toString('hex', 8, 24)
   attempt(RecordError, () => decodeRecord(clusterId, input, () => () => true))
   attempt(RecordError, () => decodeSummary(input))
   attempt(RecordError, () => decodeRecords(input))
+  attempt(RecordError, () => decodeFingerprints(input))
+  attempt(RecordError, () => decodeHeartbeat(input))
 }
 
 /** The input is what the data process writes to the control socket. Fragmentation must not matter. */

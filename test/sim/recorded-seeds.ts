@@ -4,10 +4,10 @@ import type { Options } from './plan.ts'
 import { runSeed } from './run.ts'
 
 /**
- * The mutants that the simulator detects. The tests of tasks and shown-objects.test.ts detect the
- * others.
+ * The mutants that the simulator detects. The tests of tasks and of gossip, and
+ * shown-objects.test.ts, detect the others.
  */
-export type Mutant = Exclude<AnyMutant, `Task${string}` | 'ShownForgotten'>
+export type Mutant = Exclude<AnyMutant, `Task${string}` | `Gossip${string}` | 'ShownForgotten'>
 
 interface Recorded {
   seed: number

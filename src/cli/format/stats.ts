@@ -13,6 +13,9 @@ type Stats = Reply<'stats.show'>
 type Io = Stats['total']
 type Disk = Stats['disks'][number]
 
+/** The most peers without figures that the I/O line names. */
+const namedMax = 8
+
 /** The tables that `shoal top` can show. */
 export const topViews = ['volume', 'disk', 'peer', 'project'] as const
 /** One of `topViews`. */
@@ -35,8 +38,13 @@ export function formatIoLine({ total, unreported }: Pick<Stats, 'total' | 'unrep
   if (parts.length === 0)
     parts.push(total.in_flight > 0 ? `none completed, ${total.in_flight} in flight` : 'idle')
   if (total.errors_per_second > 0) parts.push(`${formatCount(total.errors_per_second)} errors/s`)
-  if (unreported.length > 0) parts.push(`no figures from ${unreported.join(', ')}`)
+  if (unreported.length > 0) parts.push(`no figures from ${someNames(unreported)}`)
   return parts.join('; ')
+}
+
+function someNames(names: readonly string[]): string {
+  const more = names.length > namedMax ? ` and ${names.length - namedMax} more` : ''
+  return `${names.slice(0, namedMax).join(', ')}${more}`
 }
 
 /** Returns the fields of `volume show` that describe the current I/O. */

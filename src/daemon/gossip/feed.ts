@@ -8,9 +8,10 @@ import { parseHostPort } from '../../common/host-port.ts'
 import type { Loop } from '../../common/loop.ts'
 import type { PeerReport } from '../../common/peer-report.ts'
 import { programVersion } from '../../common/version.ts'
+import { hasLevel } from '../../data/level.ts'
 import type { PathReport, PathState } from '../../data/protocol.ts'
-import type { ClusterState } from '../../data/state.ts'
-import { digestIntervalMs } from '../../gossip/membership/failure-detector.ts'
+import type { ClusterState, PeerRecord } from '../../data/state.ts'
+import { digestIntervalMs } from '../../gossip/membership/timing.ts'
 import { isTrusted } from '../../state/grants.ts'
 import { type ReportSources, readOwnReport } from '../own-report.ts'
 import type { PeerState } from '../peer-state.ts'
@@ -30,6 +31,8 @@ export interface GossipFeedInit extends ReportSources {
 const passGapMsMin = 1_000
 /** Time between two samples of the disks' usage, which changes without any event. */
 const sampleIntervalMs = 2_000
+/** Maximum age of the view that gossip has. A start of gossip that has failed is retried as often. */
+const viewAgeMsMax = 30_000
 /** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
 const stateAgeMsMax = 10_000
 /**
@@ -48,6 +51,8 @@ const scrubSteps = 100
  */
 const recurringGapMsPerMember = 500
 const smallMembers = 8
+/** The longest such pause, because the movement of data goes by the reported usage. */
+const recurringGapMsMax = 300_000
 
 /**
  * Keeps gossip informed of the cluster's members and of this peer's status. It remembers the last
@@ -94,20 +99,22 @@ export class GossipFeed {
       return digestMs
     }
     const state = await cluster.state(stateAgeMsMax)
-    const intervalMs = digestIntervalMs(state.peers.length, digestMs)
+    // Gossip derives its timeouts from the same number.
+    const members = state.peers.filter(gossips).length
+    const intervalMs = digestIntervalMs(members, digestMs, hasOldPeers(state))
     const paths = await cluster.data.request('net.paths', { elsewhere: false })
     const pathStates = paths.map(path => path.state).join()
     const hasChanged = wasWoken || pathStates !== this.#pathStates
     this.#pathStates = pathStates
     // The other passes only take samples, and leave the table of members alone.
-    if (hasChanged || clock.monotonicMs() - this.#updatedMs >= intervalMs) {
+    if (hasChanged || clock.monotonicMs() - this.#updatedMs >= Math.min(intervalMs, viewAgeMsMax)) {
       this.#updatedMs = clock.monotonicMs()
       gossip.update(gossipViewOf(state, self, paths))
       this.#init.onView?.()
       peer.retainDigests(new Set(state.peers.map(one => one.id)))
     }
     const digest = this.#digestOf(state, await readOwnReport(this.#init, state, paths))
-    this.#publishIfDue(digest, intervalMs, state.peers.length)
+    this.#publishIfDue(digest, intervalMs, members)
     // The samples divide the interval evenly, so that one falls on the time of the next digest.
     return intervalMs / Math.ceil(intervalMs / sampleIntervalMs)
   }
@@ -116,7 +123,7 @@ export class GossipFeed {
     const nowMs = this.#init.clock.monotonicMs()
     const keys = changeKeysOf(digest)
     const ageMs = nowMs - this.#publishedMs
-    const gapMs = (members - smallMembers) * recurringGapMsPerMember
+    const gapMs = Math.min((members - smallMembers) * recurringGapMsPerMember, recurringGapMsMax)
     const hasNews =
       keys.rare !== this.#published.rare ||
       (keys.recurring !== this.#published.recurring && ageMs >= gapMs)
@@ -148,21 +155,27 @@ export class GossipFeed {
  */
 export function gossipViewOf(state: ClusterState, self: number, paths: readonly PathReport[] = []) {
   const pathsTo = Map.groupBy(paths, path => path.to)
-  const members = state.peers
-    .filter(peer => peer.state !== 'out' && isTrusted(peer))
-    .map(peer => ({
-      peer: peer.id,
-      publicKey: peer.public_key,
-      addresses: bestFirst(
-        peer.addresses.filter(one => one.role === 'gossip').map(one => one.address),
-        pathsTo.get(peer.id) ?? [],
-      ),
-    }))
+  const members = state.peers.filter(gossips).map(peer => ({
+    peer: peer.id,
+    publicKey: peer.public_key,
+    addresses: bestFirst(
+      peer.addresses.filter(one => one.role === 'gossip').map(one => one.address),
+      pathsTo.get(peer.id) ?? [],
+    ),
+  }))
   const isMember = members.some(member => member.peer === self)
   // The digests of a clone would replace those of the original.
   if (!isMember || state.duplicate) return null
   const { cluster_id: clusterId, is_leader: isLeader } = state
-  return { clusterId, self, isLeader, members }
+  return { clusterId, self, isLeader, members, hasOldPeers: hasOldPeers(state) }
+}
+
+function gossips(peer: PeerRecord): boolean {
+  return peer.state !== 'out' && isTrusted(peer)
+}
+
+function hasOldPeers(state: ClusterState): boolean {
+  return !hasLevel(state, 6)
 }
 
 const preference: PathState[] = ['active', 'standby', 'recovering', 'unknown', 'down', 'unused']

@@ -28,8 +28,8 @@ export interface Gossip {
   onPresence(call: () => void): void
   /** Sets the function that answers the `measureIo` calls of other peers. */
   onMeasureIo(call: MeasureIo): void
-  /** Asks another peer to measure its I/O for `windowMs`. Rejects if it does not reply in time. */
-  measureIo(peer: number, windowMs: number): Promise<unknown>
+  /** Asks other peers to measure their I/O for `windowMs`, and returns the replies that came in time. */
+  measureIo(peers: readonly number[], windowMs: number): Promise<Map<number, unknown>>
   peers(): PeerPresence[]
   stop(): Promise<void>
 }
@@ -46,7 +46,7 @@ export const noGossip: Gossip = {
   onEvent: () => undefined,
   onPresence: () => undefined,
   onMeasureIo: () => undefined,
-  measureIo: () => Promise.reject(new Error('gossip is disabled')),
+  measureIo: async () => new Map(),
   peers: () => [],
   stop: async () => undefined,
 }

@@ -1,8 +1,8 @@
-// Encodes and decodes the two messages of an anti-entropy sync: the summary of the records that a
-// peer has, and the records that the other side lacks (docs/internals/formats/gossip.md, section
-// 4).
+// Encodes and decodes the messages of an anti-entropy sync: the fingerprints and the summary of the
+// records that a peer has, and the records that the other side lacks
+// (docs/internals/formats/gossip.md, section 4).
 
-import { recordBytesMax, summaryEntriesMax, syncBytesMax } from '../limits.ts'
+import { recordBytesMax, summaryEntriesMax, syncBytesMax, syncGroups } from '../limits.ts'
 import { kindNumber, kindOf } from '../records/body-codec.ts'
 import { ByteReader, ByteWriter } from '../records/bytes.ts'
 import { RecordError } from '../records/errors.ts'
@@ -10,7 +10,26 @@ import type { SummaryEntry } from '../records/record-store.ts'
 
 const summaryTag = 1
 const recordsTag = 2
+const fingerprintsTag = 3
 const entryBytes = 25
+
+/** Encodes the fingerprints of all groups of records. */
+export function encodeFingerprints(fingerprints: Uint32Array): Uint8Array {
+  const out = new ByteWriter().u8(fingerprintsTag)
+  for (const fingerprint of fingerprints) out.u32(fingerprint)
+  return out.finish()
+}
+
+/**
+ * Decodes the fingerprints of all groups of records.
+ * @throws RecordError if the message is malformed.
+ */
+export function decodeFingerprints(message: Uint8Array): Uint32Array {
+  const from = open(message, fingerprintsTag)
+  if (from.left !== 4 * syncGroups)
+    throw new RecordError('bad_value', `fingerprints of ${from.left} bytes`)
+  return new Uint32Array(syncGroups).map(() => from.u32())
+}
 
 /**
  * Encodes a summary, which lists the gossip records that a peer has. Entries beyond

@@ -1,102 +1,113 @@
-// A timeout-based failure detector that works from connection events and received digests
+// A timeout-based failure detector that works from links, digests and heartbeats
 // (docs/internals/formats/gossip.md, section 5). `ClusterGossip` feeds it. Its results affect
 // the status and the fail-over of services, and never membership.
+import type { Timeouts } from './timing.ts'
 
 /** The estimated liveness of a member. */
 export type Presence = 'unknown' | 'up' | 'suspect' | 'down'
 
-const digestsMissedMax = 2
-/**
- * The time that each member adds to the interval between a peer's status reports (digests) in a
- * small cluster, so that peers stay mostly idle.
- */
-const msPerMember = 2_000
-/**
- * The interval between digests at which `msPerMember` stops adding to it, so that a silent member
- * is noticed within a minute.
- */
-const plateauMs = 30_000
-/**
- * The growth of the digest interval for each member beyond 100, so that a peer receives about three
- * digests per second.
- */
-const msPerMemberMin = 300
+/** The gap between two calls of `tick` from which on this process counts as having been paused. */
+const pauseMsMin = 10_000
+/** How long after a pause the ages do not count, because no heartbeat may have arrived yet. */
+const catchUpMs = 25_000
+/** How much later than its `leaving` digest a member must have been alive to count as restarted. */
+const restartMsMin = 5_000
 
-/** Returns the interval between unchanged digests, which bounds a peer's load as `members` grows. */
-export function digestIntervalMs(members: number, shortestMs: number): number {
-  return Math.max(shortestMs, Math.min(members * msPerMember, plateauMs), members * msPerMemberMin)
-}
-
-/** Returns how long a member may be silent before it counts as suspect or down. */
-export function silenceMsMax(members: number, downAfterMs: number, shortestMs: number): number {
-  return Math.max(downAfterMs, digestsMissedMax * digestIntervalMs(members, shortestMs))
-}
-
+/** The signs of life of one member. A time is `-Infinity` if there has been none. */
 interface Liveness {
-  /** Time of the last sign of life; undefined if there has been none. */
-  lastMs: number | undefined
+  /** When it became a member, or when this peer started. */
+  knownSinceMs: number
+  /** The last time at which a link of any peer has delivered something from it. */
+  aliveAtMs: number
+  /** When its last digest arrived, which a sync may have held for long, or its link closed. */
+  noticedMs: number
+  /** When its `leaving` digest arrived, unless it has returned since. */
+  leftMs: number | undefined
   isConnected: boolean
-  isLeaving: boolean
 }
 
 /** Tracks the last sign of life of every member. All times are monotonic milliseconds. */
 export class FailureDetector {
-  readonly #startedMs: number
   readonly #liveness = new Map<number, Liveness>()
+  #tickedMs: number | undefined
+  #pause = { startMs: 0, caughtUpMs: -Infinity }
 
-  constructor(nowMs: number) {
-    this.#startedMs = nowMs
+  /** Replaces the members. Signs of life of other peers are ignored. */
+  track(members: readonly number[], nowMs: number): void {
+    const kept = new Set(members)
+    for (const peer of this.#liveness.keys()) if (!kept.has(peer)) this.#liveness.delete(peer)
+    for (const peer of members.filter(one => !this.#liveness.has(one)))
+      this.#liveness.set(peer, {
+        knownSinceMs: nowMs,
+        aliveAtMs: -Infinity,
+        noticedMs: -Infinity,
+        leftMs: undefined,
+        isConnected: false,
+      })
+  }
+
+  /** Records that this process is running. The caller does so at least every five seconds. */
+  tick(nowMs: number): void {
+    const lastMs = this.#tickedMs ?? nowMs
+    this.#tickedMs = nowMs
+    if (nowMs - lastMs < pauseMsMin) return
+    this.#pause = { startMs: this.#judgedAtMs(lastMs), caughtUpMs: nowMs + catchUpMs }
   }
 
   connected(peer: number, nowMs: number): void {
-    Object.assign(this.#livenessOf(peer), { isConnected: true, lastMs: nowMs, isLeaving: false })
+    const liveness = this.#liveness.get(peer)
+    if (liveness)
+      Object.assign(liveness, { isConnected: true, aliveAtMs: nowMs, leftMs: undefined })
   }
 
   disconnected(peer: number, nowMs: number): void {
-    const liveness = this.#livenessOf(peer)
-    if (liveness.isConnected) Object.assign(liveness, { isConnected: false, lastMs: nowMs })
+    const liveness = this.#liveness.get(peer)
+    if (liveness?.isConnected) Object.assign(liveness, { isConnected: false, noticedMs: nowMs })
   }
 
   /** Records a new digest of `peer`, whichever peer forwarded it. */
   digestReceived(peer: number, isLeaving: boolean, nowMs: number): void {
-    Object.assign(this.#livenessOf(peer), { lastMs: nowMs, isLeaving })
-  }
-
-  /** Records the reply to a ping, which is sent to a connected peer whose digest is overdue. */
-  answered(peer: number, nowMs: number): void {
     const liveness = this.#liveness.get(peer)
-    if (liveness?.isConnected) liveness.lastMs = nowMs
+    if (liveness)
+      Object.assign(liveness, { noticedMs: nowMs, leftMs: isLeaving ? nowMs : undefined })
   }
 
-  keepOnly(isMember: (peer: number) => boolean): void {
-    for (const peer of this.#liveness.keys()) if (!isMember(peer)) this.#liveness.delete(peer)
+  /** Records that the link to `peer` has delivered something at `atMs`, here or at another member. */
+  wasAlive(peer: number, atMs: number): void {
+    const liveness = this.#liveness.get(peer)
+    if (!liveness || atMs <= liveness.aliveAtMs) return
+    liveness.aliveAtMs = atMs
+    if (liveness.leftMs !== undefined && atMs >= liveness.leftMs + restartMsMin)
+      liveness.leftMs = undefined
   }
 
-  isConnected(peer: number): boolean {
-    return this.#liveness.get(peer)?.isConnected ?? false
+  /** Returns the latest time that was passed to `wasAlive` or `connected`, or `-Infinity`. */
+  aliveAtMs(peer: number): number {
+    return this.#liveness.get(peer)?.aliveAtMs ?? -Infinity
   }
 
   /**
-   * Classifies `peer`. `isNeighbour` means that a connection is expected, so its absence counts.
+   * Classifies `peer`. `isExpected` means that this peer should have a link to it, or, where heartbeats
+   * are used, that some peer should.
    */
-  presence(peer: number, nowMs: number, silenceMs: number, isNeighbour: boolean): Presence {
+  presence(peer: number, nowMs: number, timeouts: Timeouts, isExpected: boolean): Presence {
     const liveness = this.#liveness.get(peer)
-    // An open connection does not prove liveness, since the peer may be hung.
-    if (liveness?.isConnected) return nowMs - liveness.lastMs! < silenceMs ? 'up' : 'suspect'
-    if (liveness?.lastMs === undefined)
-      return isNeighbour && nowMs - this.#startedMs >= silenceMs ? 'down' : 'unknown'
+    if (!liveness) return 'unknown'
+    const { knownSinceMs, aliveAtMs, noticedMs, leftMs, isConnected } = liveness
+    const { usesHeartbeats, memberMs } = timeouts
     // The peer announced its shutdown, so no timeout is needed.
-    if (liveness.isLeaving) return 'down'
-    if (nowMs - liveness.lastMs >= silenceMs) return 'down'
-    return isNeighbour ? 'suspect' : 'up'
+    if (leftMs !== undefined && !isConnected) return 'down'
+    const lastMs = usesHeartbeats ? aliveAtMs : Math.max(aliveAtMs, noticedMs)
+    const atMs = usesHeartbeats ? this.#judgedAtMs(nowMs) : nowMs
+    if (lastMs === -Infinity)
+      return isExpected && atMs - knownSinceMs >= memberMs ? 'down' : 'unknown'
+    // The peer of an open link may be hung. The link is probed, and closed if it is.
+    if (atMs - lastMs >= memberMs) return isConnected ? 'suspect' : 'down'
+    return isExpected && !isConnected && !usesHeartbeats ? 'suspect' : 'up'
   }
 
-  #livenessOf(peer: number): Liveness {
-    let liveness = this.#liveness.get(peer)
-    if (!liveness) {
-      liveness = { lastMs: undefined, isConnected: false, isLeaving: false }
-      this.#liveness.set(peer, liveness)
-    }
-    return liveness
+  /** Returns the time as of which ages are judged. A pause of this process makes no member older. */
+  #judgedAtMs(nowMs: number): number {
+    return nowMs < this.#pause.caughtUpMs ? this.#pause.startMs : nowMs
   }
 }

@@ -3,7 +3,7 @@
 // changes.
 import { publicKeyFromRaw } from '@libp2p/crypto/keys'
 import { peerIdFromPublicKey } from '@libp2p/peer-id'
-import { addressesPerMemberMax } from '../limits.ts'
+import { addressesPerMemberMax, fullMeshMax } from '../limits.ts'
 import { parsePublicKey, type Verifier, verifierOf } from './keys.ts'
 import { toMultiaddr } from './multiaddr.ts'
 
@@ -29,9 +29,20 @@ interface MemberEntry {
 export class MemberTable {
   #byPeer = new Map<number, MemberEntry>()
   #byPeerId = new Map<string, MemberEntry>()
+  #dialable: number[] = []
 
   get size(): number {
     return this.#byPeer.size
+  }
+
+  /** Whether the cluster is small enough for every member to keep a link to every other. */
+  get isFullMesh(): boolean {
+    return this.size <= fullMeshMax
+  }
+
+  /** The members that have an address, in ascending order. The others do not run gossip. */
+  get dialable(): readonly number[] {
+    return this.#dialable
   }
 
   /** Replaces all members, and returns those that are new or have a different key or addresses. */
@@ -48,6 +59,8 @@ export class MemberTable {
     }
     this.#byPeer = byPeer
     this.#byPeerId = new Map([...byPeer.values()].map(entry => [entry.peerId, entry]))
+    const withAddress = [...byPeer.values()].filter(entry => entry.multiaddrs.length > 0)
+    this.#dialable = withAddress.map(entry => entry.peer).sort((a, b) => a - b)
     return changed
   }
 

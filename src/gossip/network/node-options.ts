@@ -3,6 +3,7 @@
 // reason.
 import { hash } from 'node:crypto'
 import { type GossipSub, type GossipSubComponents, gossipsub } from '@libp2p/gossipsub'
+import { createTopicScoreParams } from '@libp2p/gossipsub/score'
 import type { PublishOpts } from '@libp2p/gossipsub/types'
 import { type Identify, identify } from '@libp2p/identify'
 import type { ConnectionGater, MultiaddrConnection, PrivateKey } from '@libp2p/interface'
@@ -10,27 +11,60 @@ import { noise } from '@libp2p/noise'
 import { type Ping, ping } from '@libp2p/ping'
 import { tcp } from '@libp2p/tcp'
 import { yamux } from '@libp2p/yamux'
+import type { Multiaddr } from '@multiformats/multiaddr'
 import type { Libp2pOptions } from 'libp2p'
+import { mutant } from '../../common/mutants.ts'
 import { inboundBytesMax } from '../limits.ts'
 import { coalesceWrites, withLargeWindowUpdates } from './fewer-writes.ts'
 import { topicsOf } from './topics.ts'
 
-/** The `publish` method of gossipsub with its options, which the library's own type omits. */
-type Publisher = { publish(topic: string, data: Uint8Array, opts: PublishOpts): Promise<unknown> }
+/** The public members of gossipsub's class that the library's own type omits. */
+interface Router {
+  publish(topic: string, data: Uint8Array, opts: PublishOpts): Promise<unknown>
+  /** The peers to which every message is forwarded, besides those of the mesh. */
+  direct: Set<string>
+  streamsInbound: ReadonlyMap<string, unknown>
+  streamsOutbound: ReadonlyMap<string, unknown>
+  getScore(peerId: string): number
+}
+
+/** Lists the bound addresses, which libp2p itself shows only if it announces them. */
+interface Listeners {
+  getAddrs(): Multiaddr[]
+}
 
 /** The libp2p services that a node runs. */
-export type NodeServices = { identify: Identify; ping: Ping; gossip: GossipSub & Publisher }
+export type NodeServices = {
+  identify: Identify
+  ping: Ping
+  gossip: GossipSub & Router
+  listeners: Listeners
+}
 
 const connectionsMax = 2_048
 const pendingInboundMax = 200
 const dialTimeoutMs = 5_000
 /**
- * The parameters of the gossipsub mesh, which carries the log. With at least three neighbours each,
- * it is almost surely connected. Syncs and polls fill the gaps, so `noLazyGossip` stops heartbeats
- * from advertising messages.
+ * The parameters of the gossipsub mesh, which carries the log. gossipsub never joins two parts of a
+ * mesh in which every peer has enough neighbours, so each peer also forwards to its successor in the
+ * ring of members (`GossipNode.forwardTo`).
  */
 const mesh = { D: 4, Dlo: 3, Dhi: 8, Dout: 0, Dscore: 1, heartbeatInterval: 5_000 }
+/** Advertising messages would cost idle bytes, and deliver the log later than a poll does. */
 const noLazyGossip = { Dlazy: 0, gossipFactor: 0 }
+/**
+ * The score of a topic. One invalid message removes its sender from the mesh for about a minute. The
+ * penalty grows with the square of their number, and after five, gossipsub discards all that it sends.
+ */
+const invalidMessagesOnly = createTopicScoreParams({
+  topicWeight: 1,
+  timeInMeshWeight: 0,
+  firstMessageDeliveriesWeight: 0,
+  meshMessageDeliveriesWeight: 0,
+  meshFailurePenaltyWeight: 0,
+  invalidMessageDeliveriesWeight: -5,
+  invalidMessageDeliveriesDecay: 0.96,
+})
 /**
  * Computes the ID of a gossip message as a hash of all its bytes, so that a forgery cannot suppress
  * a genuine record.
@@ -71,7 +105,7 @@ export function nodeOptions(setup: NodeSetup): Libp2pOptions<NodeServices> {
   return {
     privateKey: setup.privateKey,
     nodeInfo: { name: 'shoal', version: setup.version, userAgent: `shoal/${setup.version}` },
-    addresses: { listen: withBothFamilies(setup.listen) },
+    addresses: { listen: withBothFamilies(setup.listen), announceFilter: announceNone },
     transports: [tcp()],
     connectionEncrypters: [noise()],
     streamMuxers: [withLargeWindowUpdates(yamux({ enableKeepAlive: false }))],
@@ -90,13 +124,16 @@ export function nodeOptions(setup: NodeSetup): Libp2pOptions<NodeServices> {
       // `DialScheduler` alone decides when to reconnect.
       reconnectRetries: 0,
     },
-    // The monitor opens a stream for every ping. Digests already show liveness, so only silent
-    // peers are probed.
+    // The monitor's pings show only that the connection works. `LinkTable` judges what it delivers.
     connectionMonitor: { enabled: false },
     services: {
       identify: identify(),
+      // Peers of release 3.0 probe a silent link with it.
       ping: ping(),
-      gossip: gossipsubWithCleanStop({
+      listeners: ({ transportManager }: { transportManager: Listeners }) => ({
+        getAddrs: () => transportManager.getAddrs(),
+      }),
+      gossip: router({
         ...mesh,
         ...noLazyGossip,
         // Announcing a large message costs as much as receiving it twice.
@@ -114,11 +151,14 @@ export function nodeOptions(setup: NodeSetup): Libp2pOptions<NodeServices> {
         allowedTopics: topicsOf(setup.clusterId),
         maxInboundDataLength: inboundBytesMax,
         decodeRpcLimits: rpcLimits,
-        // By default, more than 10 peers on one address are excluded from the mesh.
-        scoreParams: { IPColocationFactorWeight: 0 },
+        scoreParams: scoreParams(setup.clusterId),
       }),
     },
   }
+}
+
+function router(options: Parameters<typeof gossipsub>[0]) {
+  return gossipsub(options) as (components: GossipSubComponents) => GossipSub & Router
 }
 
 function adopt(connection: MultiaddrConnection): false {
@@ -127,24 +167,26 @@ function adopt(connection: MultiaddrConnection): false {
 }
 
 /**
- * Wraps gossipsub to clear its heartbeat timer on stop. Version 17 leaves the timer running, which
- * delays process exit by up to 6 s.
+ * Returns none of the machine's addresses. Peers take them from the cluster state, and some hundred
+ * would exceed the size that identify accepts.
  */
-function gossipsubWithCleanStop(options: Parameters<typeof gossipsub>[0]) {
-  return (components: GossipSubComponents): GossipSub => {
-    const gossip = gossipsub(options)(components) as GossipSub & GossipSubInternals
-    const stop = gossip.stop.bind(gossip)
-    gossip.stop = async () => {
-      clearTimeout(gossip.status.heartbeatTimeout)
-      await stop()
-    }
-    return gossip
-  }
+function announceNone(addresses: Multiaddr[]): Multiaddr[] {
+  if (mutant('GossipAnnouncesAddresses')) return addresses
+  return []
 }
 
-interface GossipSubInternals {
-  status: { heartbeatTimeout?: NodeJS.Timeout }
-  stop(): Promise<void>
+function scoreParams(clusterId: string) {
+  const topics = Object.fromEntries(topicsOf(clusterId).map(topic => [topic, invalidMessagesOnly]))
+  if (mutant('GossipToleratesForgeries')) return { IPColocationFactorWeight: 0 }
+  return {
+    topics,
+    // By default, more than 10 peers on one address are excluded from the mesh.
+    IPColocationFactorWeight: 0,
+    // A peer that has restarted does not know its backoffs, and would be ignored for breaking them.
+    behaviourPenaltyWeight: 0,
+    // A new connection resets the score anyway.
+    retainScore: 0,
+  }
 }
 
 /**

@@ -1,4 +1,4 @@
-// Wraps the libp2p node: connections to members, topics, pings and sync streams. It handles keys
+// Wraps the libp2p node: connections to members, topics and streams. It handles keys
 // and opaque bytes, and leaves their interpretation to `ClusterGossip`, which owns it.
 import { privateKeyFromRaw } from '@libp2p/crypto/keys'
 import { type Message, TopicValidatorResult } from '@libp2p/gossipsub'
@@ -11,12 +11,17 @@ import {
   initiateSync,
   respondToSync,
   type SyncSource,
-  syncProtocol,
+  syncProtocols,
 } from '../anti-entropy/sync-stream.ts'
 import { recordBytesMax, requestTimeoutMs, statsGraceMs, statsStreamMsMax } from '../limits.ts'
 import type { Identity } from '../membership/identity.ts'
 import { type NodeServices, nodeOptions } from './node-options.ts'
-import { type MeasureIo, requestStats, respondWithStats, statsProtocol } from './stats-stream.ts'
+import {
+  requestStats,
+  respondWithStats,
+  type StatsRequest,
+  statsProtocols,
+} from './stats-stream.ts'
 import { type Topic, topicOf, topics, topicsOf } from './topics.ts'
 
 /** The outcome of validating a record: forward it, drop it, or drop it and penalize the sender. */
@@ -39,10 +44,21 @@ export interface NodeInit {
   /** Validates and consumes a received record. `sender` may be a forwarder and not the origin. */
   onRecord: (bytes: Uint8Array, sender: string) => Verdict
   onDelta: OnDelta
-  onConnect: (peerId: string, isDialler: boolean) => void
-  onDisconnect: (peerId: string) => void
+  /** Validates and consumes a neighbour's heartbeat, which is never forwarded. */
+  onHeartbeat: (bytes: Uint8Array, sender: string) => Exclude<Verdict, 'accept'>
+  /** Called for each new connection. The remote peer may still refuse it. */
+  onOpen: (peerId: string, isDialler: boolean) => void
+  /** Called when gossipsub has received a neighbour's subscriptions, or a new message from it. */
+  onDelivery: (peerId: string) => void
+  /** Called when the last connection to a peer has closed. */
+  onClose: (peerId: string) => void
   source: SyncSource
-  onMeasureIo: MeasureIo
+  /** Called after a sync in which either side has sent a record. */
+  onSyncNews: () => void
+  /** Returns the replies to a request for I/O statistics, as `respondWithStats` needs them. */
+  onStatsRequest: (request: StatsRequest) => Promise<unknown>[]
+  /** Called for each statistics stream, whichever side has opened it. */
+  onStatsStream: (peerId: string) => void
   /**
    * Whether to forward records of this kind. It is unnecessary if the origin reaches every peer.
    */
@@ -91,14 +107,14 @@ export class GossipNode {
 
   /** The TCP ports actually bound, which the kernel chooses if the configured port is 0. */
   get ports(): number[] {
-    return this.#libp2p.getMultiaddrs().flatMap(address => {
+    return this.#libp2p.services.listeners.getAddrs().flatMap(address => {
       const port = /\/tcp\/(\d+)/.exec(address.toString())
       return port ? [Number(port[1])] : []
     })
   }
 
   /**
-   * Sends a record to every connected peer, so that it arrives in one hop. A delta of the log goes
+   * Sends a message to every connected peer, so that it arrives in one hop. A delta of the log goes
    * only to the mesh, so that its cost for the leader does not grow with the cluster.
    */
   async publish(topic: Topic, bytes: Uint8Array): Promise<void> {
@@ -121,46 +137,67 @@ export class GossipNode {
     }
   }
 
-  /** Pings a connected but silent peer. Returns whether it replies, and otherwise disconnects it. */
-  async probe(peerId: string): Promise<boolean> {
-    const id = peerIdFromString(peerId)
-    try {
-      await this.#withTimeout(async signal => {
-        await this.#libp2p.services.ping.ping(id, { signal })
-      })
-      return true
-    } catch {
-      for (const connection of this.#libp2p.getConnections(id))
-        connection.abort(new Error('the peer did not answer a ping'))
-      return false
-    }
+  /**
+   * Forwards every message to the first of these neighbours that has sent no invalid one lately,
+   * whether or not it is in the mesh.
+   */
+  forwardTo(peerIds: readonly string[]): void {
+    const { gossip } = this.#libp2p.services
+    const chosen = peerIds.find(peerId => gossip.getScore(peerId) >= 0)
+    gossip.direct.clear()
+    if (chosen !== undefined) gossip.direct.add(chosen)
+  }
+
+  /** Aborts all connections to a peer. */
+  disconnect(peerId: string, reason: string): void {
+    for (const connection of this.#libp2p.getConnections(peerIdFromString(peerId)))
+      connection.abort(new Error(reason))
+  }
+
+  /**
+   * Returns whether gossipsub has a stream to and from a peer. It opens none again after a failure, nor
+   * when one of two connections closes.
+   */
+  hasStreams(peerId: string): boolean {
+    const { streamsInbound, streamsOutbound } = this.#libp2p.services.gossip
+    return streamsInbound.has(peerId) && streamsOutbound.has(peerId)
   }
 
   connectedPeerIds(): Set<string> {
     return new Set(this.#libp2p.getConnections().map(one => one.remotePeer.toString()))
   }
 
-  /** Runs an anti-entropy sync with a peer. Rejects if it fails or times out. */
+  /** Runs an anti-entropy sync with a neighbour. Rejects if it fails or times out. */
   async sync(peerId: string): Promise<void> {
-    await this.#withTimeout(async signal => {
-      const id = peerIdFromString(peerId)
-      const stream = await this.#libp2p.dialProtocol(id, syncProtocol, { signal })
-      await abortOnError(stream, initiateSync(stream, this.#init.source, signal))
+    const [connection] = this.#libp2p.getConnections(peerIdFromString(peerId))
+    if (!connection) throw new Error('the peer is not connected')
+    const hadNews = await this.#withTimeout(async signal => {
+      const stream = await connection.newStream(syncProtocols, { signal })
+      return abortOnError(stream, initiateSync(stream, this.#init.source, signal))
     })
+    if (hadNews) this.#init.onSyncNews()
   }
 
   /**
-   * Requests a peer's I/O statistics. `multiaddrs` are dialled if there is no connection, as in a
-   * cluster that is not fully connected. Rejects if the request fails or times out.
+   * Requests I/O statistics, like `requestStats`. `multiaddrs` are dialled if there is no connection,
+   * as in a cluster that is not fully connected. Rejects if the request fails or times out.
    */
-  measureIo(peerId: string, multiaddrs: readonly string[], windowMs: number): Promise<unknown> {
+  measureIo(
+    peerId: string,
+    multiaddrs: readonly string[],
+    request: StatsRequest,
+    onReply: (position: number, reply: unknown) => void,
+  ): Promise<void> {
     const id = peerIdFromString(peerId)
     const isConnected = this.#libp2p.getConnections(id).length > 0
     const target = isConnected ? id : multiaddrs.map(one => multiaddr(`${one}/p2p/${peerId}`))
-    return this.#withTimeout(async signal => {
-      const stream = await this.#libp2p.dialProtocol(target, statsProtocol, { signal })
-      return abortOnError(stream, requestStats(stream, windowMs, signal))
-    }, windowMs + statsGraceMs)
+    const hops = request.others.length > 0 ? 2 : 1
+    const ask = async (signal: AbortSignal) => {
+      const stream = await this.#libp2p.dialProtocol(target, statsProtocols, { signal })
+      this.#init.onStatsStream(peerId)
+      await abortOnError(stream, requestStats(stream, request, onReply, signal))
+    }
+    return this.#withTimeout(ask, request.windowMs + hops * statsGraceMs)
   }
 
   /** Aborts all connections to peers that are no longer members. */
@@ -184,18 +221,21 @@ export class GossipNode {
       const validate = (sender: PeerId, message: Message) => this.#validate(kind, sender, message)
       gossip.topicValidators.set(topicOf(this.#init.clusterId, kind), validate)
     }
-    // Wait for identify and not for the connection to open. The dialler sees it open before the
-    // remote peer has checked its key, but a peer that identifies itself has accepted it.
-    this.#libp2p.addEventListener('peer:identify', event =>
-      this.#onIdentified(event.detail.connection),
+    this.#libp2p.addEventListener('connection:open', ({ detail }) =>
+      this.#init.onOpen(detail.remotePeer.toString(), detail.direction === 'outbound'),
+    )
+    gossip.addEventListener('subscription-change', ({ detail }) =>
+      this.#init.onDelivery(detail.peerId.toString()),
     )
     this.#libp2p.addEventListener('peer:disconnect', event =>
-      this.#init.onDisconnect(event.detail.toString()),
+      this.#init.onClose(event.detail.toString()),
     )
-    await this.#libp2p.handle(syncProtocol, stream => this.#handleSync(stream), {
+    await this.#libp2p.handle(syncProtocols, stream => this.#handleSync(stream), {
       maxInboundStreams: inboundSyncsMax,
     })
-    await this.#libp2p.handle(statsProtocol, stream => this.#handleStats(stream), {
+    const handleStats = (stream: Stream, { remotePeer }: Connection) =>
+      this.#handleStats(stream, remotePeer.toString())
+    await this.#libp2p.handle(statsProtocols, handleStats, {
       maxInboundStreams: inboundStatsMax,
     })
     await this.#libp2p.start()
@@ -204,28 +244,26 @@ export class GossipNode {
 
   /** Validates and delivers a message. `ignore` stops forwarding without penalizing the sender. */
   async #validate(kind: Topic, sender: PeerId, message: Message): Promise<TopicValidatorResult> {
+    const from = sender.toString()
+    this.#init.onDelivery(from)
+    if (kind === 'heartbeat') return results[this.#init.onHeartbeat(message.data, from)]
     if (kind === 'log') return results[await this.#init.onDelta(message.data)]
     if (message.data.length > recordBytesMax) return results.reject
-    const verdict = this.#init.onRecord(message.data, sender.toString())
+    const verdict = this.#init.onRecord(message.data, from)
     return results[verdict === 'accept' && !this.#init.shouldForward(kind) ? 'ignore' : verdict]
   }
 
-  #onIdentified(connection: Connection): void {
-    this.#init.onConnect(connection.remotePeer.toString(), connection.direction === 'outbound')
-  }
-
   async #handleSync(stream: Stream): Promise<void> {
-    await this.#withTimeout(signal =>
-      abortOnError(stream, respondToSync(stream, this.#init.source, signal)),
-    ).catch(
-      // The initiator sees the stream abort, and retries in a later sync.
-      () => undefined,
-    )
+    const respond = (signal: AbortSignal) =>
+      abortOnError(stream, respondToSync(stream, this.#init.source, signal))
+    // The initiator sees the stream abort, and retries in a later sync.
+    if (await this.#withTimeout(respond).catch(() => false)) this.#init.onSyncNews()
   }
 
-  async #handleStats(stream: Stream): Promise<void> {
+  async #handleStats(stream: Stream, requester: string): Promise<void> {
+    this.#init.onStatsStream(requester)
     const respond = (signal: AbortSignal) =>
-      abortOnError(stream, respondWithStats(stream, this.#init.onMeasureIo, signal))
+      abortOnError(stream, respondWithStats(stream, this.#init.onStatsRequest, signal))
     // The requester sees the stream abort, and lists this peer as unreported.
     await this.#withTimeout(respond, statsStreamMsMax).catch(() => undefined)
   }

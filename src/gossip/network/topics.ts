@@ -1,7 +1,10 @@
 // The names of the gossipsub topics of a cluster (docs/internals/formats/gossip.md, section 3).
 
-/** The topics. `log` carries deltas of the committed log, and the others records of their kind. */
-export const topics = ['digest', 'event', 'log'] as const
+/**
+ * The topics. `digest` and `event` carry records of their kind, and `log` deltas of the committed log.
+ * A `heartbeat` is only for the neighbours of its sender.
+ */
+export const topics = ['digest', 'event', 'log', 'heartbeat'] as const
 
 /** The short name of a topic. */
 export type Topic = (typeof topics)[number]

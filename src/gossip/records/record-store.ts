@@ -1,15 +1,24 @@
 // Holds each member's newest map record, newest digest and most recent events, so its size is
 // bounded by the member count. `RecordExchange` owns it and serves anti-entropy syncs from it.
-import { eventsPerPeerMax, syncRecordBytesMax } from '../limits.ts'
-import { compareOrigins, type GossipRecord, type Kind, type Origin } from './types.ts'
+import { eventsPerPeerMax, syncGroups, syncRecordBytesMax } from '../limits.ts'
+import { signatureBytes } from '../membership/keys.ts'
+import { compareOrigins, type Kind, type Origin } from './types.ts'
 
-/** A decoded record together with its signed bytes, which are forwarded unchanged. */
-export interface StoredRecord extends GossipRecord {
+/** The signed bytes of a record, which are forwarded unchanged, and what identifies them. */
+export interface StoredRecord {
+  origin: Origin
+  body: { kind: Kind }
   bytes: Uint8Array
 }
 
 /** Identifies one stored record in a sync summary. */
 export type SummaryEntry = { kind: Kind } & Origin
+
+/** Selects the records that a sync covers, by their origin. */
+export type Scope = (peer: number) => boolean
+
+/** The scope of all records. */
+export const everyOrigin: Scope = () => true
 
 /** The newest records of every member. It does not verify signatures. */
 export class RecordStore {
@@ -41,30 +50,45 @@ export class RecordStore {
     return true
   }
 
-  *records(): Iterable<StoredRecord> {
-    yield* this.#newest.values()
-    for (const events of this.#events.values()) yield* events
+  *records(scope: Scope = everyOrigin): Iterable<StoredRecord> {
+    for (const record of this.#newest.values()) if (scope(record.origin.peer)) yield record
+    for (const [peer, events] of this.#events) if (scope(peer)) yield* events
   }
 
-  newest(kind: 'map' | 'digest', peer: number): StoredRecord | undefined {
-    return this.#newest.get(`${kind} ${peer}`)
+  /**
+   * Returns one fingerprint for each group of origins. Two stores with the same records of a group have
+   * the same fingerprint. A signature is as good as a hash of its record, so none is computed.
+   */
+  fingerprints(): Uint32Array {
+    const sums = new Uint32Array(syncGroups)
+    for (const { origin, bytes } of this.records()) {
+      const at = bytes.length - signatureBytes
+      const word =
+        bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)
+      sums[origin.peer % syncGroups]! ^= word
+    }
+    return sums
   }
 
-  summary(): SummaryEntry[] {
-    return [...this.records()].map(({ body, origin }) => ({ kind: body.kind, ...origin }))
+  summary(scope: Scope = everyOrigin): SummaryEntry[] {
+    return [...this.records(scope)].map(({ body, origin }) => ({ kind: body.kind, ...origin }))
   }
 
   /**
    * Returns the records that a peer with this summary lacks, up to `bytesMax` in total. The rest
    * follows in later syncs, whose summaries will include the records sent now.
    */
-  missing(summary: readonly SummaryEntry[], bytesMax = syncRecordBytesMax): Uint8Array[] {
+  missing(
+    summary: readonly SummaryEntry[],
+    bytesMax = syncRecordBytesMax,
+    scope: Scope = everyOrigin,
+  ): Uint8Array[] {
     const theirs = new Map<string, SummaryEntry>()
     for (const entry of summary) theirs.set(keyOf(entry.kind, entry), entry)
     const events = oldestEvents(summary)
     const found: Uint8Array[] = []
     let left = bytesMax
-    for (const record of this.records()) {
+    for (const record of this.records(scope)) {
       const existing = theirs.get(keyOf(record.body.kind, record.origin))
       if (existing && compareOrigins(record.origin, existing) <= 0) continue
       if (record.body.kind === 'event' && isTooOld(record.origin, events)) continue

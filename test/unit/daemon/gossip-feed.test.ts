@@ -122,6 +122,23 @@ feed('among 28 members, publishes a growing usage every ten seconds', async () =
   gossipFeed.stop()
 })
 
+feed('peers that are out do not lengthen the interval, and only level 6 does', async () => {
+  const digestsInTenMinutes = async (level: number, others: 'in' | 'out') => {
+    const { clock, state, peer, digests, gossipFeed, hello } = makeFeed({ bytes: 10 })
+    state.level = level
+    while (state.peers.length < 200)
+      state.peers.push({ ...state.peers[0]!, id: state.peers.length + 1, state: others })
+    peer.connected({ ...hello, peer_id: 1 })
+    await clock.pass(600_000)
+    gossipFeed.stop()
+    assert.is(gossipViewOf(state, 1)!.hasOldPeers, level < 6)
+    return digests.length
+  }
+  assert.is(await digestsInTenMinutes(6, 'in'), 2)
+  assert.ok((await digestsInTenMinutes(5, 'in')) >= 10)
+  assert.ok((await digestsInTenMinutes(6, 'out')) >= 100)
+})
+
 feed('publishes the start of a scrub, each percent of progress, and its end', async () => {
   const used: { bytes: number; scrub?: LocalDisk['scrub'] } = { bytes: 10 }
   const { clock, peer, digests, gossipFeed, hello } = makeFeed(used)

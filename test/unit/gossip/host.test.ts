@@ -58,7 +58,7 @@ function viewOf(self: number, ports: readonly number[]): GossipView {
     publicKey: Buffer.from(identityOf(index + 1).publicKey).toString('hex'),
     addresses: [`127.0.0.1:${port}`],
   }))
-  return { clusterId, self, isLeader: false, members }
+  return { clusterId, self, isLeader: false, members, hasOldPeers: false }
 }
 
 async function inDirectory(work: (dir: string, ports: number[]) => Promise<void>): Promise<void> {
@@ -95,6 +95,19 @@ host('members connect, and one leaves and rejoins', async () => {
       return isUp()
     })
     assert.equal([...one.errors, ...two.errors], [])
+    await Promise.all(hosts.map(each => each.host.stop()))
+  })
+})
+
+host('a digest that is published while gossip starts is not lost', async () => {
+  await inDirectory(async (dir, ports) => {
+    const hosts = [1, 2].map(number => makeHost(dir, number, ports[number - 1]!))
+    for (const [index, { host, keyPath }] of hosts.entries()) {
+      writeFileSync(keyPath, keyFileOf(index + 1), { mode: 0o600 })
+      host.update(viewOf(index + 1, ports))
+      host.publishDigest(digestOf(index + 1))
+    }
+    await eventually('both digests', () => `${hosts.map(each => each.received)}` === '2,1')
     await Promise.all(hosts.map(each => each.host.stop()))
   })
 })

@@ -6,7 +6,7 @@ import { createLibp2p } from 'libp2p'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { seededRandom } from '../../../src/common/random.ts'
-import { syncProtocol } from '../../../src/gossip/anti-entropy/sync-stream.ts'
+import { syncProtocols } from '../../../src/gossip/anti-entropy/sync-stream.ts'
 import { recordBytesMax } from '../../../src/gossip/limits.ts'
 import { signerOf } from '../../../src/gossip/membership/keys.ts'
 import { nodeOptions } from '../../../src/gossip/network/node-options.ts'
@@ -71,17 +71,22 @@ hostile('a malformed sync is aborted, and the next sync succeeds', async () => {
   const target = first.gossip.node!
   const address = multiaddr(`/ip4/127.0.0.1/tcp/${target.ports[0]}/p2p/${target.peerId}`)
   const malformed = [new Uint8Array(0), Buffer.from([1, 255, 255, 255, 255]), new Uint8Array(99)]
-  for (const message of [...malformed, Buffer.alloc(2 ** 20 + 1)]) {
-    const stream = await bad.dialProtocol(address, syncProtocol)
-    const messages = lpStream(stream)
-    const answer = messages.write(message).then(() => messages.read())
-    assert.ok(
-      await answer.then(
-        () => false,
-        () => true,
-      ),
-    )
-  }
+  for (const protocol of syncProtocols)
+    for (const message of [...malformed, Buffer.alloc(2 ** 20 + 1)]) {
+      const messages = lpStream(await bad.dialProtocol(address, protocol))
+      const converse = async () => {
+        await messages.write(message)
+        // The responder sends its fingerprints before it reads any.
+        if (protocol === '/shoal/sync/2') await messages.read()
+        await messages.read()
+      }
+      assert.ok(
+        await converse().then(
+          () => false,
+          () => true,
+        ),
+      )
+    }
   first.gossip.publishDigest(digestOf(7))
   await second.gossip.node!.sync(target.peerId)
   await eventually('its digest', () => second.digests.get(1)?.sent_at_ms === 7)

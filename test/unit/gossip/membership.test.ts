@@ -2,36 +2,47 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { seededRandom } from '../../../src/common/random.ts'
-import { concurrentDialsMax, sparseConnections } from '../../../src/gossip/limits.ts'
+import { concurrentDialsMax, randomLinks } from '../../../src/gossip/limits.ts'
 import {
   DialScheduler,
   dialBackoff,
+  inRingOrder,
   lowerIdDelayMs,
+  type Overlay,
   stableConnectionMs,
 } from '../../../src/gossip/membership/dial-scheduler.ts'
-import {
-  digestIntervalMs,
-  FailureDetector,
-  silenceMsMax,
-} from '../../../src/gossip/membership/failure-detector.ts'
+import { FailureDetector } from '../../../src/gossip/membership/failure-detector.ts'
+import { LinkTable, setupTimeoutMs } from '../../../src/gossip/membership/link-table.ts'
 import { toMultiaddr } from '../../../src/gossip/membership/multiaddr.ts'
+import { digestIntervalMs, timeoutsOf } from '../../../src/gossip/membership/timing.ts'
+import { RecordError } from '../../../src/gossip/records/errors.ts'
+import {
+  ageRunsOf,
+  decodeHeartbeat,
+  encodeHeartbeat,
+} from '../../../src/gossip/records/heartbeat-codec.ts'
 
 const test = suite('gossip membership')
-const none = () => false
+const idsUpTo = (count: number) => Array.from({ length: count }, (_, index) => index + 1)
+
+function overlayOf(members: number[], isFullMesh = true): Overlay {
+  return { members, isFullMesh, links: new LinkTable(), isDown: () => false }
+}
 
 test('the higher ID dials at once, and the lower ID after a delay', () => {
-  const members = [1, 2, 3]
+  const overlay = overlayOf([1, 2, 3])
   const scheduler = new DialScheduler(2, seededRandom(1))
-  assert.equal(scheduler.due(members, none, 0), [1])
-  assert.equal(scheduler.due(members, none, lowerIdDelayMs - 1), [])
-  assert.equal(scheduler.due(members, none, lowerIdDelayMs), [3])
+  assert.equal(scheduler.due(overlay, 0), [1])
+  assert.equal(scheduler.due(overlay, lowerIdDelayMs - 1), [])
+  assert.equal(scheduler.due(overlay, lowerIdDelayMs), [3])
 })
 
 test('an unreachable peer is redialled indefinitely, with bounded backoff', () => {
+  const overlay = overlayOf([2, 3])
   const scheduler = new DialScheduler(3, seededRandom(1))
   const dials: number[] = []
   for (let nowMs = 0; nowMs < 300_000; nowMs += 100) {
-    if (scheduler.due([2, 3], none, nowMs).length === 0) continue
+    if (scheduler.due(overlay, nowMs).length === 0) continue
     dials.push(nowMs)
     scheduler.dialled(2, nowMs)
   }
@@ -40,61 +51,97 @@ test('an unreachable peer is redialled indefinitely, with bounded backoff', () =
   assert.ok(gaps.every(gap => gap <= dialBackoff.maxMs * 1.25 + 100))
   assert.ok(gaps.at(-1)! >= dialBackoff.maxMs * 0.75)
   scheduler.resetBackoff(2, 300_000)
-  assert.equal(scheduler.due([2, 3], none, 300_000), [2])
+  assert.equal(scheduler.due(overlay, 300_000), [2])
 })
 
 test('a short-lived connection counts as a failed dial, and a stable one does not', () => {
+  const overlay = overlayOf([2, 3])
   const scheduler = new DialScheduler(3, seededRandom(1))
-  scheduler.due([2, 3], none, 0)
+  scheduler.due(overlay, 0)
   scheduler.connected(2, 10)
   scheduler.dialled(2, 11)
   scheduler.disconnected(2, 20)
-  assert.equal(scheduler.due([2, 3], none, 21), [])
-  scheduler.due([2, 3], none, 20_000)
+  assert.equal(scheduler.due(overlay, 21), [])
+  scheduler.due(overlay, 20_000)
+  scheduler.dialled(2, 20_000)
   scheduler.connected(2, 20_000)
   scheduler.disconnected(2, 20_000 + stableConnectionMs)
-  assert.equal(scheduler.due([2, 3], none, 20_000 + stableConnectionMs), [2])
+  assert.equal(scheduler.due(overlay, 20_000 + stableConnectionMs), [2])
 })
 
-test('in a large cluster a peer connects to a random subset', () => {
-  const members = Array.from({ length: 300 }, (_, index) => index + 1)
-  const chosen = [1, 2].map(seed => {
-    const scheduler = new DialScheduler(1, seededRandom(seed))
-    const open = new Set<number>()
-    for (let nowMs = 0; nowMs < 20_000; nowMs += 500) {
-      const due = scheduler.due(members, peer => open.has(peer), nowMs)
+test('among 1,000 peers, each keeps its successor, and replaces all its other links', () => {
+  const chosen = [1, 1_000].map(self => {
+    const overlay = overlayOf(idsUpTo(1_000), false)
+    const { links } = overlay
+    const scheduler = new DialScheduler(self, seededRandom(self))
+    const linksAt = new Map<number, number[]>()
+    for (let nowMs = 0; nowMs <= 720_000; nowMs += 1_000) {
+      const due = scheduler.due(overlay, nowMs)
       assert.ok(due.length <= concurrentDialsMax)
       for (const peer of due) {
-        scheduler.connected(peer, nowMs)
-        open.add(peer)
+        links.opened(peer, true, nowMs)
+        links.delivered(peer, nowMs)
+        scheduler.dialled(peer, nowMs)
       }
+      for (const peer of scheduler.surplus(overlay, nowMs)) links.closed(peer)
+      if (nowMs >= 5_000) assert.is(links.open.size, randomLinks + 1)
+      linksAt.set(nowMs, links.connected())
     }
-    return open
+    const kept = linksAt.get(5_000)!.filter(peer => links.open.has(peer))
+    assert.equal(kept, [(self % 1_000) + 1])
+    return links.connected()
   })
-  for (const open of chosen) assert.is(open.size, sparseConnections)
-  assert.ok([...chosen[0]!].some(peer => !chosen[1]!.has(peer)))
+  assert.ok(chosen[0]!.some(peer => !chosen[1]!.includes(peer)))
+})
+
+test('the ring passes over members that are down, but the next one is still dialled', () => {
+  const overlay = { ...overlayOf(idsUpTo(200), false), isDown: (peer: number) => peer < 4 }
+  const due = new DialScheduler(200, seededRandom(1)).due(overlay, 0)
+  assert.equal(due.filter(peer => peer <= 4).sort(), [1, 4])
+  assert.equal(inRingOrder([10, 2, 7, 5, 1], 5), [7, 10, 1, 2])
 })
 
 test('concurrent dials are limited, and removed members are not dialled', () => {
-  const members = Array.from({ length: 50 }, (_, index) => index + 1)
+  const overlay = overlayOf(idsUpTo(50))
   const scheduler = new DialScheduler(50, seededRandom(1))
-  assert.is(scheduler.due(members, none, 0).length, concurrentDialsMax)
-  assert.is(scheduler.due(members, none, 0).length, 0)
+  const first = scheduler.due(overlay, 0)
+  assert.is(first.length, concurrentDialsMax)
+  assert.is(scheduler.due(overlay, 0).length, 0)
+  for (const peer of first) scheduler.dialled(peer, 0)
   scheduler.keepOnly(peer => peer === 50)
-  assert.equal(scheduler.due([1, 50], none, 0), [1])
+  assert.equal(scheduler.due(overlayOf([1, 50]), 0), [1])
+})
+
+test('a link that delivers nothing is closed, after a probe if it has ever delivered', () => {
+  const links = new LinkTable()
+  const review = (nowMs: number) => links.review(20_000, () => true, nowMs)
+  for (const peer of [1, 2, 3]) links.opened(peer, true, 0)
+  assert.equal([links.delivered(1, 0), links.delivered(1, 0)], [true, false])
+  links.delivered(2, 0)
+  assert.equal(links.connected(), [1, 2])
+  assert.equal(review(setupTimeoutMs - 1), { probe: [], close: [] })
+  assert.equal(review(setupTimeoutMs), { probe: [], close: [3] })
+  links.closed(3)
+  assert.equal(review(90_000), { probe: [1, 2], close: [] })
+  links.delivered(1, 94_000)
+  assert.equal(review(94_999), { probe: [], close: [] })
+  assert.equal(review(95_000), { probe: [], close: [2] })
+  assert.equal(links.review(20_000, peer => peer !== 1, 95_000).close, [1, 2])
 })
 
 test('presence follows connection events and digests', () => {
-  const detector = new FailureDetector(0)
-  const at = (nowMs: number, isNeighbour = true) => detector.presence(2, nowMs, 1_000, isNeighbour)
+  const detector = new FailureDetector()
+  detector.track([2], 0)
+  const timeouts = { usesHeartbeats: false, memberMs: 1_000, linkMs: 1_000 }
+  const at = (nowMs: number, isExpected = true) => detector.presence(2, nowMs, timeouts, isExpected)
   assert.is(at(999), 'unknown')
   assert.is(at(1_000), 'down')
   assert.is(at(1_000, false), 'unknown')
   detector.connected(2, 1_500)
   assert.is(at(2_499), 'up')
   assert.is(at(2_500), 'suspect', 'connected, and silent')
-  detector.answered(2, 2_600)
-  assert.is(at(2_601), 'up', 'it has answered a ping')
+  detector.wasAlive(2, 2_600)
+  assert.is(at(2_601), 'up', 'it has answered a probe')
   detector.digestReceived(2, false, 3_000)
   assert.is(at(3_999), 'up')
   detector.disconnected(2, 3_500)
@@ -107,16 +154,61 @@ test('presence follows connection events and digests', () => {
   assert.is(at(5_101), 'down', 'it announced its shutdown')
   detector.connected(2, 6_000)
   assert.is(at(6_001), 'up')
-  detector.keepOnly(() => false)
-  assert.is(detector.isConnected(2), false)
+  detector.track([], 7_000)
+  detector.track([2], 7_000)
+  assert.is(at(7_999), 'unknown', 'a new member has the whole timeout')
 })
 
-test('the digest interval and the silence timeout grow with the cluster', () => {
-  assert.is(digestIntervalMs(2, 5_000), 5_000)
-  assert.is(digestIntervalMs(10, 5_000), 20_000)
-  assert.is(digestIntervalMs(1_000, 5_000), 300_000)
-  assert.is(silenceMsMax(2, 10_000, 5_000), 10_000)
-  assert.is(silenceMsMax(100, 10_000, 5_000), 60_000)
+test('with heartbeats, presence follows the ages, which a pause of this peer does not raise', () => {
+  const detector = new FailureDetector()
+  detector.track([2], 0)
+  const timeouts = timeoutsOf(1_000, { digestMs: 10_000, syncMs: 1, downAfterMs: 20_000 }, false)
+  const at = (nowMs: number) => detector.presence(2, nowMs, timeouts, true)
+  detector.wasAlive(2, 1_000)
+  detector.digestReceived(2, false, 40_000)
+  assert.equal([at(50_999), at(51_000)], ['up', 'down'], 'a sync also delivers old digests')
+  detector.digestReceived(2, true, 60_000)
+  detector.wasAlive(2, 60_500)
+  assert.is(at(61_000), 'down', 'that was its shutdown')
+  detector.wasAlive(2, 70_000)
+  assert.is(at(71_000), 'up', 'it has restarted')
+  detector.tick(71_000)
+  detector.tick(200_000)
+  assert.equal([at(200_000), at(230_000)], ['up', 'down'])
+})
+
+test('the digest interval and the timeouts grow with the cluster', () => {
+  const times = { digestMs: 5_000, syncMs: 30_000, downAfterMs: 10_000 }
+  assert.is(digestIntervalMs(2, 5_000, false), 5_000)
+  assert.is(digestIntervalMs(10, 5_000, false), 20_000)
+  assert.is(digestIntervalMs(1_000, 5_000, false), 2_000_000)
+  assert.is(digestIntervalMs(1_000, 5_000, true), 300_000, 'release 3.0 expects no longer one')
+  assert.is(timeoutsOf(2, times, false).memberMs, 10_000)
+  assert.is(timeoutsOf(100, times, false).memberMs, 60_000)
+  assert.is(timeoutsOf(1_000, times, false).memberMs, 50_000)
+  assert.is(timeoutsOf(1_000, times, true).memberMs, 600_000)
+  assert.is(timeoutsOf(1_000, { ...times, downAfterMs: 90_000 }, false).memberMs, 90_000)
+})
+
+test('a heartbeat carries the ages of any peer IDs, and a malformed one is refused', () => {
+  const runs = ageRunsOf([1, 2, 3, 7, 2 ** 40], peer => peer % 256)
+  assert.equal(
+    runs.map(({ first, ages }) => `${first}: ${ages}`),
+    ['1: 1,2,3', '7: 7', `${2 ** 40}: 0`],
+  )
+  const message = encodeHeartbeat({ probed: [7], runs }, '00'.repeat(8))
+  const decoded = decodeHeartbeat(message)
+  assert.equal(decoded.probed, [7])
+  assert.equal(
+    decoded.runs.map(({ first, ages }) => ({ first, ages: Uint8Array.from(ages) })),
+    runs,
+  )
+  const isRefusal = (thrown: unknown) => thrown instanceof RecordError
+  for (let length = 0; length < message.length; length++)
+    assert.throws(() => decodeHeartbeat(message.subarray(0, length)), isRefusal)
+  const huge = ageRunsOf(idsUpTo(300_000), () => 0)
+  const bomb = encodeHeartbeat({ probed: [], runs: huge }, '00'.repeat(8))
+  assert.throws(() => decodeHeartbeat(bomb), /too long/)
 })
 
 test('valid addresses convert to multiaddrs, and invalid ones are rejected', () => {

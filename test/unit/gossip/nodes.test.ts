@@ -80,20 +80,23 @@ nodes('a digest takes one write, and many of them do not exhaust the window', as
   }
 })
 
-nodes('a peer measures its I/O on request, and a failure or a stall is an error', async () => {
+nodes('a peer measures its I/O on request, and one that fails or stalls is omitted', async () => {
   const peers = await startPeers(2)
   const [first, second] = peers as [TestPeer, TestPeer]
   introduce(peers)
   await meshed(peers)
-  assert.equal(await first.gossip.measureIo(2, 9_000), { from: 2, windowMs: 9_000 })
+  const measure = async (peer: number, windowMs: number) => [
+    ...(await first.gossip.measureIo([peer], windowMs)),
+  ]
+  assert.equal(await measure(2, 9_000), [[2, { from: 2, windowMs: 9_000 }]])
   // This reply spans many frames of the connection.
   second.measure = async () => 'x'.repeat(2 ** 20)
-  assert.is(((await first.gossip.measureIo(2, 9_000)) as string).length, 2 ** 20)
+  assert.is(`${(await measure(2, 9_000))[0]![1]}`.length, 2 ** 20)
   second.measure = () => Promise.reject(new Error('the data process is down'))
-  await assertThrows(() => first.gossip.measureIo(2, 100))
+  assert.equal(await measure(2, 100), [])
   second.measure = () => new Promise(() => undefined)
-  await assertThrows(() => first.gossip.measureIo(2, 100))
-  await assertThrows(() => first.gossip.measureIo(3, 100))
+  assert.equal(await measure(2, 100), [])
+  assert.equal(await measure(3, 100), [])
   await stopAll(peers)
 })
 

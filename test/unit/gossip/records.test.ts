@@ -10,6 +10,7 @@ import { MemberTable } from '../../../src/gossip/membership/member-table.ts'
 import { RecordExchange } from '../../../src/gossip/record-exchange.ts'
 import { RecordError, type RecordErrorCode } from '../../../src/gossip/records/errors.ts'
 import { decodeRecord, encodeRecord } from '../../../src/gossip/records/record-codec.ts'
+import { everyOrigin } from '../../../src/gossip/records/record-store.ts'
 import type { Body, DigestBody, GossipRecord } from '../../../src/gossip/records/types.ts'
 import { checkGolden } from '../../golden/golden.ts'
 import { clusterId, digestOf, eventOf, identityOf } from './fixtures.ts'
@@ -216,9 +217,11 @@ function exchangeOf(self: number, clock: Clock = systemClock) {
   members.replace(list)
   const delivered: GossipRecord[] = []
   const errors: string[] = []
+  const superseded = { count: 0 }
   const found = new RecordExchange({
     ...{ clusterId, self, members, clock, sign: signerOf(identityOf(self).seed) },
     onRecord: record => delivered.push(record),
+    onSuperseded: () => superseded.count++,
     onError: error => errors.push(error.code),
   })
   return {
@@ -226,6 +229,7 @@ function exchangeOf(self: number, clock: Clock = systemClock) {
     members,
     delivered,
     errors,
+    superseded,
     peerId: (peer: number) => members.peerIdOf(peer)!,
   }
 }
@@ -268,7 +272,8 @@ records('a peer whose clock was set back recovers after a sync', () => {
   // Its first record after the restart looks older than the one that the other peer has.
   other.records.receiveAll([after.records.create(digestOf(2))])
   assert.is(other.delivered.length, 1)
-  after.records.receiveAll(other.records.missing(after.records.summary()))
+  after.records.receiveAll(other.records.missing(after.records.summary(everyOrigin), everyOrigin))
+  assert.is(after.superseded.count, 1, 'the peer must publish its digest again')
   other.records.receiveAll([after.records.create(digestOf(3))])
   assert.is(other.delivered.length, 2)
 })

@@ -92,6 +92,8 @@ test('the I/O line distinguishes idle from blocked, and names what it lacks', ()
     formatIoLine(busy),
     'write 1k IOPS, 3.91MiB/s, p99 16.5ms; 20 errors/s; no figures from p3',
   )
+  const unreported = Array.from({ length: 500 }, (_, at) => `p${at + 1}`)
+  assert.match(formatIoLine({ ...busy, unreported }), /no figures from p1, .*, p8 and 492 more$/)
   const line = (same: VolumeCounters) => formatIoLine(statsView([report('p1', [same], [same])]))
   assert.is(line(volume('db', 5)), 'idle')
   assert.is(line(volume('db', 5, 0, 32)), 'none completed, 32 in flight')

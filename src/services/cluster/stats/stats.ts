@@ -33,8 +33,8 @@ export interface StatsInit {
   selfId: () => number | null
   /** Reads the times of the data process's threads. */
   threads: () => Promise<ThreadTimes[]>
-  /** Asks another peer to run `measureLocal`. Rejects if the peer does not reply in time. */
-  measureRemote: (peer: number, windowMs: number) => Promise<unknown>
+  /** Asks other peers to run `measureLocal`, and returns the replies that came in time. */
+  measureRemote: (peers: readonly number[], windowMs: number) => Promise<Map<number, unknown>>
 }
 
 /** The service behind `shoal top` and the console's charts. It keeps only its latest result. */
@@ -93,13 +93,17 @@ export class Stats {
     return { ...io, thread: limitingThread(name, [...disks], all) }
   }
 
-  #collect(peers: readonly PeerRecord[], windowMs: number): Promise<PeerReport[]> {
-    const { selfId, measureRemote } = this.#init
-    const reports = peers.map(async ({ id, name }) => {
-      const reply = id === selfId() ? this.measureLocal(windowMs) : measureRemote(id, windowMs)
-      return { peer: name, activity: (await reply.catch(() => null)) as Activity | null }
-    })
-    return Promise.all(reports)
+  async #collect(peers: readonly PeerRecord[], windowMs: number): Promise<PeerReport[]> {
+    const self = this.#init.selfId()
+    const others = peers.map(peer => peer.id).filter(id => id !== self)
+    const [own, replies] = await Promise.all([
+      others.length < peers.length ? this.measureLocal(windowMs).catch(() => null) : null,
+      this.#init.measureRemote(others, windowMs),
+    ])
+    return peers.map(({ id, name }) => ({
+      peer: name,
+      activity: id === self ? own : ((replies.get(id) ?? null) as Activity | null),
+    }))
   }
 
   /** Returns a measurement of the last seconds, or else takes a short one. */
