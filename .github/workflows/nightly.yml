@@ -88,6 +88,19 @@ jobs:
         env:
           ROUNDS: ${{ matrix.rounds }}
 
+  gossip-seeds:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container: rust:1.100-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+        with:
+          cache: long
+      - run: scripts/gossip-sim --for 20m
+
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 20

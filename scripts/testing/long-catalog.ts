@@ -52,7 +52,8 @@ const notInGate = [
   /^e2e\/cluster\/(daemon-shutdown|qualify-limits)\./,
   /^e2e\/disks\/slow-/,
   /^e2e\/placement\/overload\./,
-  /^e2e\/network\/(address-change|bad-port|idle-connections|mesh|outage|path-mtu)\./,
+  /^unit\/sim\/gossip-simulator\./,
+  /^e2e\/network\/(address-change|bad-port|gossip-healing|idle-connections|mesh|outage|path-mtu)\./,
   // These check recipes for a first installation, and the conformance of other software.
   /^e2e\/cluster\/(automation|demo-lifecycle|first-steps|guide-output|package)\./,
   /^e2e\/iscsi\/firmware\./,
