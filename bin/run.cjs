@@ -7,14 +7,6 @@ const { enableCompileCache } = require('node:module')
 const { homedir } = require('node:os')
 const { join } = require('node:path')
 
-// A closed pipe, as in `shoal volume list | head`, is not an error.
-process.stdout.on('error', error => {
-  if (error.code === 'EPIPE') process.exit(0)
-  const why = error.message.replace(/^E\w+: (.*), write$/, '$1')
-  process.stderr.write(`error: cannot write the output: ${why}\n`)
-  process.exit(1)
-})
-
 const root = join(__dirname, '..')
 const isSource = existsSync(join(root, 'src'))
 

@@ -1,11 +1,13 @@
 // Refreshes the output of `shoal top` and `shoal status --watch`. On a terminal it redraws the
 // alternate screen and reads keys. Otherwise it appends one report, or one line of JSON, per interval.
+
 import { Flags } from '@oclif/core'
 import { sleep, systemClock } from '../common/clock.ts'
 import { parseDuration } from '../common/duration.ts'
 import { describe, ShoalError, toShoalError } from '../common/errors.ts'
 import { exitCode } from '../common/exit-code.ts'
 import { schemaVersion } from './format/output.ts'
+import { endWithOutput } from './output-errors.ts'
 
 /** The flags of commands that refresh their output. */
 export const liveFlags = {
@@ -49,6 +51,7 @@ export async function showLive<T extends object>(
   const isInteractive = process.stdout.isTTY && !flags.json && flags.count === undefined
   const first = await source.fetch(isInteractive ? glanceMs : windowMs)
   const output = isInteractive ? new Screen(source) : appendingOutput(source, flags.json)
+  endWithOutput()
   output.show(first)
   for (let shown = 1; shown !== flags.count; shown++) {
     await sleep(intervalMs - windowMs)

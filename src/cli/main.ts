@@ -1,5 +1,6 @@
 // The entry point of the CLI, called by bin/run.cjs. It loads the commands, rejects unknown ones
 // with a suggestion, runs the selected command and turns its errors into an exit code.
+
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Config, type Interfaces, run, settings } from '@oclif/core'
@@ -7,6 +8,7 @@ import { ShoalError } from '../common/errors.ts'
 import { exitCode } from '../common/exit-code.ts'
 import { reportError, wantsJson } from './errors/report.ts'
 import { suggestForUnknownCommand } from './errors/unknown-command.ts'
+import { outliveOutput } from './output-errors.ts'
 
 /** Where the commands are: in `src/`, compiled into `dist/`, or in `dist/bundle/`. */
 export type Layout = 'source' | 'compiled' | 'bundle'
@@ -18,6 +20,7 @@ const helpFlags = ['--help', '-h']
 export async function main(root: string, layout: Layout): Promise<void> {
   const argv = rewriteHelpCommand(process.argv.slice(2))
   process.once('SIGINT', exitUnlessHandled)
+  outliveOutput()
   try {
     const named = layout === 'bundle' ? await loadNamedCommand(root, argv) : undefined
     const config = named ?? (await loadCommands(root, layout))

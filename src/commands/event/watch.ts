@@ -2,6 +2,7 @@ import { Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { endWithOutput } from '../../cli/output-errors.ts'
 import { sleep, systemClock } from '../../common/clock.ts'
 import { parseDuration } from '../../common/duration.ts'
 import { toShoalError } from '../../common/errors.ts'
@@ -35,6 +36,7 @@ export default class EventWatch extends ShoalCommand {
     const sinceMs = flags.since ? systemClock.nowMs() - parseDuration(flags.since) : Infinity
     const minSeverity = severities.indexOf(flags.severity ?? 'info')
     const skipped = (await api.call('event.list')).findLast(event => event.time_ms < sinceMs)
+    endWithOutput()
     for await (const { time_ms, ...event } of this.#follow(api, skipped?.id ?? 0)) {
       if (severities.indexOf(event.severity) < minSeverity) continue
       const time = new Date(time_ms).toISOString()
