@@ -1,8 +1,11 @@
 // Gives a bound to each string, list and map in the schema of a request that has none of its own.
-// `register` applies it to every route, so that oversized input is refused before a service reads it.
+// `register` applies it to every route, so that empty or oversized input is refused before a service reads it.
 
-/** The default bound of a string, which may be a path of `PATH_MAX`. */
-export const stringBounds = { maxLength: 4_096 }
+/**
+ * The default bounds of a string, which may be a path of `PATH_MAX`. A service could take an empty string
+ * for an omitted field, so a field in which it has a meaning must say `minLength: 0`.
+ */
+export const stringBounds = { minLength: 1, maxLength: 4_096 }
 /** The default bound of a list. */
 export const arrayBounds = { maxItems: 10_000 }
 /** The default bounds of a map and of its keys. */

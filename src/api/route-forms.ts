@@ -41,6 +41,7 @@ export function withPages(route: Route): Route {
     ...(key === 'id' && { id: { type, description: 'only the entry with this ID' } }),
     after: {
       type,
+      ...(type === 'string' && { minLength: 0 }),
       description: `the \`${key}\` with which the previous page ended; ${first} at first`,
     },
     limit: {

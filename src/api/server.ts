@@ -125,13 +125,19 @@ function registerUntypedRoutes(app: FastifyInstance, services: Services): void {
 }
 
 /** Describes the first violation. The later ones only list the other alternatives of a union. */
-function describeViolation({ instancePath, params, message }: FastifySchemaValidationError) {
+function describeViolation(violation: FastifySchemaValidationError) {
+  const { instancePath, keyword, params, message } = violation
   const { additionalProperty: unknown, missingProperty: missing } = params
   const parts = [...instancePath.split('/').slice(1), unknown ?? missing ?? []].flat()
   const field = parts.join('.').slice(0, fieldLengthMax) || 'body'
   if (unknown !== undefined) return { field, fault: 'unknown', message: `unknown field ${field}` }
   if (missing !== undefined) return { field, fault: 'missing', message: `missing field ${field}` }
-  return { field, fault: 'value', message: `invalid ${field}: ${message}` }
+  const isEmpty = keyword === 'minLength' && params.limit === 1
+  return {
+    field,
+    fault: 'value',
+    message: `invalid ${field}: ${isEmpty ? 'must not be empty' : message}`,
+  }
 }
 
 function fromFastify(error: FastifyError, bodyLimit = bodyBytesMax): ShoalError {

@@ -9,6 +9,7 @@ import { ShoalError } from '../common/errors.ts'
 import { checkName } from '../common/names.ts'
 import { type ConfirmValues, confirm, mayPrompt } from './confirm.ts'
 import { type ListOptions, renderJson } from './format/output.ts'
+import { refuseEmptyValues } from './parse/empty-values.ts'
 import { meansAbsent } from './repeatable.ts'
 import { resolveServer, type ServerValues } from './server-address.ts'
 
@@ -80,8 +81,21 @@ export const confirmFlags = {
   }),
 }
 
+type Values = Record<string, unknown>
+
 /** A command that prints results to stdout and notes for the operator to stderr. */
 export abstract class PrintingCommand extends Command {
+  /** Parses the command line, and refuses empty values. */
+  protected override async parse<F extends Values, B extends Values, A extends Values>(
+    options?: Interfaces.Input<F, B, A>,
+  ): Promise<Interfaces.ParserOutput<F, B, A>> {
+    // oclif would take an omitted argument from standard input, which may hold a secret or a loop's lines.
+    for (const arg of Object.values(this.ctor.args ?? {})) arg.ignoreStdin = true
+    const parsed = await super.parse(options)
+    refuseEmptyValues(this.ctor, parsed)
+    return parsed
+  }
+
   /** Passes errors on to `main`, which prints them and sets the exit code. */
   protected override catch(error: Error): Promise<void> {
     return Promise.reject(error)
@@ -105,8 +119,6 @@ interface RepeatValues extends ClientValues, Partial<ConfirmValues> {
   'dry-run'?: boolean
   'if-exists'?: boolean
 }
-
-type Values = Record<string, unknown>
 
 const unchangedNote = 'nothing was changed'
 

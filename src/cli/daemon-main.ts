@@ -1,12 +1,14 @@
 // The entry point of the daemon's bundle, called by bin/run.cjs. It starts `shoal daemon run` without
 // oclif, which would stay in memory for as long as the daemon runs. The command in
 // src/commands/daemon/run.ts provides the help and the usage errors.
+
 import { resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { exitCode } from '../common/exit-code.ts'
 import { defaultDir } from '../common/paths.ts'
 import { runDaemon } from '../daemon/main.ts'
 import { reportError } from './errors/report.ts'
+import { outliveOutput } from './output-errors.ts'
 
 /** The flags of `shoal daemon run`. */
 export interface DaemonFlags {
@@ -25,7 +27,8 @@ export function parseDaemonFlags(args: string[], env = process.env): DaemonFlags
   try {
     const { values, tokens } = parseArgs({ args, options, tokens: true })
     const isRepeated = tokens.length > Object.keys(values).length
-    return isRepeated ? undefined : { dir: env.SHOAL_DIR || defaultDir, ...values }
+    const hasEmpty = Object.values(values).some(value => String(value).trim() === '')
+    return isRepeated || hasEmpty ? undefined : { dir: env.SHOAL_DIR || defaultDir, ...values }
   } catch {
     return undefined
   }
@@ -33,6 +36,7 @@ export function parseDaemonFlags(args: string[], env = process.env): DaemonFlags
 
 /** Runs the daemon until it stops, and then exits the process. */
 export async function serve(flags: DaemonFlags): Promise<never> {
+  outliveOutput()
   // bin/shoal sets this for the daemon. The file servers that it starts have many busy threads.
   delete process.env.MALLOC_ARENA_MAX
   const ended = runDaemon({

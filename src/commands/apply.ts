@@ -39,7 +39,6 @@ export default class Apply extends ShoalCommand {
     file: Args.string({
       required: true,
       description: 'the file, or - for standard input',
-      ignoreStdin: true,
     }),
   }
   static override flags = {

@@ -1,5 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
+import { orEmpty } from '../cli/parse/empty-values.ts'
 import { readStandardInput } from '../common/os/bounded-input.ts'
 
 export default class LibvirtHook extends ShoalCommand {
@@ -12,14 +13,13 @@ export default class LibvirtHook extends ShoalCommand {
     'reconnect. Domains without such disks are not affected.'
   static override examples = ['<%= config.bin %> libvirt-hook -- vm0 prepare begin - < vm0.xml']
   static override args = {
-    domain: Args.string({ required: true, description: 'domain name', ignoreStdin: true }),
+    domain: Args.string({ required: true, description: 'domain name' }),
     operation: Args.string({
       required: true,
       description: 'operation, such as prepare',
-      ignoreStdin: true,
     }),
-    phase: Args.string({ description: 'begin or end', ignoreStdin: true }),
-    extra: Args.string({ description: 'further information from libvirt', ignoreStdin: true }),
+    phase: Args.string({ description: 'begin or end' }),
+    extra: orEmpty(Args.string({ description: 'further information from libvirt' })),
   }
   static override flags = {
     'link-dir': Flags.string({

@@ -2,6 +2,7 @@ import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
 import { Destination } from '../cli/import/destination.ts'
 import { importOverApi } from '../cli/import/over-api.ts'
+import { orEmpty } from '../cli/parse/empty-values.ts'
 import { ShoalError } from '../common/errors.ts'
 import { readStandardInput } from '../common/os/bounded-input.ts'
 import type { Importer } from '../drivers/hypervisors/opennebula/datastore.ts'
@@ -22,13 +23,13 @@ export default class OpennebulaDriver extends ShoalCommand {
       required: true,
       description: 'kind of driver',
       options: ['datastore', 'tm'],
-      ignoreStdin: true,
     }),
-    script: Args.string({
-      required: true,
-      description: 'name of the script, followed by its arguments',
-      ignoreStdin: true,
-    }),
+    script: orEmpty(
+      Args.string({
+        required: true,
+        description: 'name of the script, followed by its arguments',
+      }),
+    ),
   }
   static override flags = {
     'remotes-dir': Flags.string({
@@ -36,10 +37,13 @@ export default class OpennebulaDriver extends ShoalCommand {
       helpValue: 'PATH',
       default: '/var/lib/one/remotes',
     }),
-    'peer-map': Flags.string({
-      description: 'peers of the hosts whose name, up to its first dot, is not that of their peer',
-      helpValue: 'HOST=PEER,...',
-    }),
+    'peer-map': orEmpty(
+      Flags.string({
+        description:
+          'peers of the hosts whose name, up to its first dot, is not that of their peer',
+        helpValue: 'HOST=PEER,...',
+      }),
+    ),
   }
 
   protected override readonly acceptsOlderDaemon = true

@@ -55,7 +55,7 @@ export const alertRoutes = {
       body: Type.Object({
         code: OrNull(Name),
         for_ms: Type.Integer({ minimum: 0, maximum: yearMs }),
-        reason: Default(Type.String({ maxLength: 255 }), ''),
+        reason: Default(Type.String({ minLength: 0, maxLength: 255 }), ''),
       }),
       reply: SilencesSchema,
     },

@@ -231,7 +231,10 @@ const severalRestores = {
     }),
   ),
   cluster: OrNull(Type.String({ description: 'use only the backups of this cluster' })),
-  suffix: Default(Type.String({ maxLength: 63, description: 'is appended to each name' }), ''),
+  suffix: Default(
+    Type.String({ minLength: 0, maxLength: 63, description: 'is appended to each name' }),
+    '',
+  ),
   policy: OrNull(Name),
   encrypt: Type.Optional(Type.Boolean()),
   skip_damaged: Flag('restore what is left of damaged backups'),

@@ -9,9 +9,15 @@ import { Model, Name, Nullable, Secret } from './schemas.ts'
 const bodyBytesMax = 16 * 2 ** 20
 
 const fileFields = {
-  file: Secret(Type.String({ maxLength: bodyBytesMax, description: 'the text, in TOML or JSON' })),
+  file: Secret(
+    Type.String({
+      minLength: 0,
+      maxLength: bodyBytesMax,
+      description: 'the text, in TOML or JSON',
+    }),
+  ),
   files: Type.Optional(
-    Type.Record(Type.String(), Secret(Type.String({ maxLength: 524_288 })), {
+    Type.Record(Type.String(), Secret(Type.String({ minLength: 0, maxLength: 524_288 })), {
       maxProperties: 10_000,
       description: 'the contents of the files that keys such as secret_file name, by path',
     }),

@@ -5,7 +5,11 @@ import { Type } from 'typebox'
 /** The query parameters with which a list route returns only the first rows that match a search. */
 export const firstRowsFields = {
   match: Type.Optional(
-    Type.String({ maxLength: 255, description: 'words that must all occur in an entry' }),
+    Type.String({
+      minLength: 0,
+      maxLength: 255,
+      description: 'words that must all occur in an entry',
+    }),
   ),
   limit: Type.Optional(
     Type.Integer({ minimum: 1, description: 'only this many entries, the most relevant first' }),

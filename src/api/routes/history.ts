@@ -32,7 +32,9 @@ export const historyRoutes = {
         before: Type.Optional(Type.Integer({ minimum: 1, description: 'only lower IDs' })),
         since_ms: Type.Optional(Type.Integer({ description: 'ms since the Unix epoch' })),
         outcome: Type.Optional(Outcome),
-        match: Type.Optional(Type.String({ description: 'text that an entry must contain' })),
+        match: Type.Optional(
+          Type.String({ minLength: 0, description: 'text that an entry must contain' }),
+        ),
         input_length: Type.Optional(
           Type.Integer({ minimum: 1, description: 'cut each input to this many characters' }),
         ),

@@ -31,7 +31,7 @@ const DiskClass = Type.Enum(['nvme', 'ssd', 'hdd'])
 const AdminState = Type.Enum(['in', 'draining', 'out'])
 const DiskId = Type.Integer({ minimum: 1 })
 /** A rack or zone name. If it is empty, the peer forms its own domain at that level. */
-const DomainName = Type.String({ maxLength: 255 })
+const DomainName = Type.String({ minLength: 0, maxLength: 255 })
 
 const BytesPerSecond = OrNull(Type.Number({ exclusiveMinimum: 0 }))
 

@@ -26,7 +26,10 @@ export const statsRoutes = {
       query: Type.Object({
         window_ms: WindowMs,
         volume: Type.Optional(
-          Type.String({ description: 'list only the volume of this name; none if it is empty' }),
+          Type.String({
+            minLength: 0,
+            description: 'list only the volume of this name; none if it is empty',
+          }),
         ),
       }),
       reply: StatsSchema,

@@ -93,6 +93,7 @@ export const volumeSummaryRoutes = {
       query: Type.Object({
         match: Type.Optional(
           Type.String({
+            minLength: 0,
             maxLength: 255,
             description: 'words that occur in the name, policy, state, peers, parent or labels',
           }),

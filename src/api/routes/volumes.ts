@@ -29,7 +29,7 @@ import {
 
 /** The body of a request that changes some labels. */
 export const LabelChangesSchema = Model('LabelChanges', {
-  labels: Type.Record(Type.String(), Nullable(Type.String()), {
+  labels: Type.Record(Type.String(), Nullable(Type.String({ minLength: 0 })), {
     description: 'null removes a label; those that are not named stay',
   }),
 })

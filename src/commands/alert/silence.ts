@@ -1,5 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { orEmpty } from '../../cli/parse/empty-values.ts'
 import { parsePositiveDuration } from '../../common/duration.ts'
 
 export default class AlertSilence extends ShoalCommand {
@@ -17,7 +18,7 @@ export default class AlertSilence extends ShoalCommand {
   }
   static override flags = {
     for: Flags.string({ description: 'duration', default: '1h', helpValue: 'DURATION' }),
-    reason: Flags.string({ description: 'note for other operators', helpValue: 'TEXT' }),
+    reason: orEmpty(Flags.string({ description: 'note for other operators', helpValue: 'TEXT' })),
     end: Flags.boolean({ description: 'end the silence', exclusive: ['for', 'reason'] }),
   }
 

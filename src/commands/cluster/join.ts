@@ -43,7 +43,6 @@ export default class ClusterJoin extends ShoalCommand {
     token: Args.string({
       description:
         'token printed by `shoal cluster token` (default: -, which reads standard input)',
-      ignoreStdin: true,
     }),
   }
 

@@ -1,5 +1,6 @@
 import { Flags } from '@oclif/core'
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
+import { orEmpty } from '../../cli/parse/empty-values.ts'
 import { idArg } from '../../cli/parse/id-arg.ts'
 import { diskLabelFlag, parseNames } from '../../cli/parse/lists.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -23,7 +24,7 @@ export default class DiskSet extends ChangeCommand {
   static override flags = {
     ...changeFlags,
     weight: Flags.integer({ description: 'relative share of the data', min: 0, max: 2 ** 31 }),
-    label: diskLabelFlag('the labels of the disk; an empty one clears them'),
+    label: orEmpty(diskLabelFlag('the labels of the disk; an empty one clears them')),
     reserve: Flags.string({
       description: 'capacity to keep free, such as 100GiB; 0 for none',
       helpValue: 'SIZE',

@@ -11,6 +11,7 @@ import {
 import type { ConfirmValues } from '../../cli/confirm.ts'
 import { renderFields } from '../../cli/format/output.ts'
 import { domains, parseDomainLimits } from '../../cli/parse/domain-limits.ts'
+import { orEmpty } from '../../cli/parse/empty-values.ts'
 import { diskLabelFlag, parseNames } from '../../cli/parse/lists.ts'
 import { settingFlags } from '../../cli/parse/setting-flags.ts'
 import { widthMax } from '../../common/erasure-code.ts'
@@ -78,7 +79,7 @@ export default class PolicySet extends ChangeCommand {
       description: 'replica limits per domain, such as peer=1,rack=2; none clears them',
       helpValue: 'LIMITS',
     }),
-    label: diskLabelFlag('use only disks that have all of these labels; empty allows any'),
+    label: orEmpty(diskLabelFlag('use only disks that have all of these labels; empty allows any')),
     localize: Flags.string({
       description: 'keep one replica in peer:NAME or zone:NAME; none clears it',
       helpValue: 'DOMAIN',

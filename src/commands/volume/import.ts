@@ -59,7 +59,6 @@ export default class VolumeImport extends ShoalCommand {
     image: Args.string({
       required: true,
       description: 'path, URL or address of the image, or - for standard input',
-      ignoreStdin: true,
     }),
   }
   static override flags = {

@@ -108,7 +108,7 @@ export const PolicyRecoverySchema = Type.Object({
 })
 
 /** The labels of a volume. */
-export const LabelsSchema = Type.Record(Type.String(), Type.String())
+export const LabelsSchema = Type.Record(Type.String(), Type.String({ minLength: 0 }))
 
 /** The schema of `DeletedVolumeView`. */
 export const DeletedVolumeSchema = Model('DeletedVolume', {

@@ -1,5 +1,6 @@
 // Runs the real CLI against an API server with a fake data process, and checks output, errors and
 // exit codes.
+
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync } from 'node:fs'
@@ -11,6 +12,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { loadCommands } from '../../../src/cli/main.ts'
 import { systemClock } from '../../../src/common/clock.ts'
+import { exitCode } from '../../../src/common/exit-code.ts'
 import { createLog } from '../../../src/common/log.ts'
 import { Loops } from '../../../src/common/loop.ts'
 import { packageRoot } from '../../../src/common/version.ts'
@@ -25,6 +27,7 @@ import {
   threePeers,
 } from '../../helpers/fixtures/cluster-fixture.ts'
 import { expectErrors } from '../../helpers/fixtures/expect-errors.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { runShoal, shoalPath } from '../../helpers/run-shoal.ts'
 
 const cli = suite<{ fixture: ApiFixture }>('commands')
@@ -209,6 +212,25 @@ cli('unwritable output is a one-line error, and a closed pipe is not an error', 
   const full = 'error: cannot write the output: no space left on device\n'
   assert.equal(await help('>/dev/full'), [1, full])
   assert.equal(await help('| true'), [0, ''])
+})
+
+cli('a command whose output is closed finishes its work, and keeps its status', async context => {
+  const env = { ...process.env, SHOAL_SERVER: `unix:${context.fixture.api.socketPath}` }
+  const unheard = async (...args: string[]) => {
+    const child = spawn(shoalPath, args, { env, timeout: hangGuardMs })
+    child.stdout.destroy()
+    child.stderr.destroy()
+    return (await once(child, 'exit'))[0]
+  }
+  assert.is(await unheard('volume', 'show', 'missing', '--json'), exitCode.notFound)
+  // Only the commands that watch end with their output.
+  assert.is(await unheard('status', '--watch'), 0)
+})
+
+cli('an omitted argument is not taken from standard input', async ({ fixture }) => {
+  const args = ['share', 'user', 'set', 'files', '--server', fixture.api.socketPath]
+  const { stderr } = await runShoal(args, { input: 'password\n' })
+  assert.match(stderr, 'missing argument: user')
 })
 
 cli('errors have a message, a hint and an exit code, and no stack trace', async ({ fixture }) => {
