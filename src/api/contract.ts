@@ -15,6 +15,7 @@ import { clientRoutes } from './routes/clients.ts'
 import { clusterRoutes } from './routes/cluster.ts'
 import { clusterFileRoutes } from './routes/cluster-file.ts'
 import { clusterRestoreRoutes } from './routes/cluster-restore.ts'
+import { comparisonRoutes } from './routes/comparisons.ts'
 import { compressionRoutes } from './routes/compression.ts'
 import { configRoutes } from './routes/config.ts'
 import { deviceRoutes } from './routes/devices.ts'
@@ -74,6 +75,7 @@ export const routes = {
   ...scheduleRoutes,
   ...clusterFileRoutes,
   ...identityRoutes,
+  ...comparisonRoutes,
   ...benchRoutes,
   ...qualifyRoutes,
   ...deviceRoutes,
@@ -102,5 +104,7 @@ export const routes = {
 
 /** The `params`, `query`, `body` and `reply` types of each endpoint. */
 export type Contract = ContractOf<typeof routes>
+/** The type of the request body of endpoint `K`. */
+export type Body<K extends EndpointName> = Contract[K]['body']
 /** The reply type of endpoint `K`. */
 export type Reply<K extends EndpointName> = Contract[K]['reply']

@@ -5,6 +5,7 @@ import { Flags } from '@oclif/core'
 import type { ApiClient } from '../api/client.ts'
 import type { Reply } from '../api/contract.ts'
 import { ShoalError, toShoalError } from '../common/errors.ts'
+import { differentError } from '../common/if-absent.ts'
 import { shellQuote } from '../common/text/shell-quote.ts'
 import { parseSize } from '../common/units.ts'
 import {
@@ -99,7 +100,9 @@ export async function checkFirstDisks(
   const named = [...new Set(flags.disk)]
   const wanted: NewDisk[] = []
   for (const path of named) {
-    if (isMember && (await api.call('disk.find', { query: { path } })).length > 0) continue
+    const [present] = isMember ? await api.call('disk.find', { query: { path } }) : []
+    if (present && present.size < (size ?? 0)) throw differentError(`the disk ${path}`, 'size')
+    if (present) continue
     const disk = { path, size, class: null, wipe: false }
     await api.call('disk.check_add', { body: { path, size } }).catch(thrown => {
       const error = toShoalError(thrown)

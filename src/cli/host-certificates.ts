@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { Flags } from '@oclif/core'
 import type { ApiClient } from '../api/client.ts'
 import { ShoalError } from '../common/errors.ts'
+import { isSame } from '../common/if-absent.ts'
 import { readFileBytes } from '../common/os/bounded-input.ts'
 import { listFlag } from './parse/iscsi-flags.ts'
 import { createPrivateFile } from './recovery-file.ts'
@@ -20,6 +21,29 @@ export const certificateFlags = {
   certificate: listFlag('existing certificate in PEM that the host may present for NBD', 'FILE'),
 }
 
+/** The parsed values of `certificateFlags`. */
+interface CertificateValues {
+  'tls-dir'?: string | undefined
+  certificate?: string[] | undefined
+}
+
+/**
+ * Returns whether `fingerprints` are those that an earlier command with these flags has given to a host.
+ * @throws ShoalError `io` if a file is unusable.
+ */
+export function hasCertificates(fingerprints: string[], flags: CertificateValues): boolean {
+  const { 'tls-dir': dir, certificate: paths = [] } = flags
+  const created = dir === undefined ? [] : [join(dir, 'client-cert.pem')]
+  const known = [...paths, ...created.filter(existsSync)].map(readCertificate).map(fingerprint)
+  if (created.every(existsSync)) return known.length === 0 || isSame(known, fingerprints)
+  // The directory has been moved to the host.
+  return known.length < fingerprints.length && known.every(one => fingerprints.includes(one))
+}
+
+function readCertificate(path: string): X509Certificate {
+  return attempt(`read ${path}`, () => new X509Certificate(readFileBytes(path, 'small')))
+}
+
 /**
  * Calls `save` with the fingerprints that the flags yield, if any. New files are written before the
  * cluster learns of them, and removed if it refuses the host.
@@ -28,16 +52,14 @@ export const certificateFlags = {
 export async function withCertificates<T>(
   api: ApiClient,
   host: string,
-  flags: { 'tls-dir'?: string | undefined; certificate?: string[] | undefined },
+  flags: CertificateValues,
   save: (fields: {
     certificates?: string[]
     certificate_ends_ms?: Record<string, number>
   }) => Promise<T>,
 ): Promise<T> {
   const { 'tls-dir': dir, certificate: paths } = flags
-  const read = paths?.map(path =>
-    attempt(`read ${path}`, () => new X509Certificate(readFileBytes(path, 'small'))),
-  )
+  const read = paths?.map(readCertificate)
   const given = read?.map(fingerprint)
   const endsMs = read?.map(one => [fingerprint(one), one.validToDate.getTime()] as const)
   const ends = endsMs && { certificate_ends_ms: Object.fromEntries(endsMs) }

@@ -1,8 +1,9 @@
 // What lets a script run a command twice (docs/internals/commands.md): the flags
-// `--if-absent` and `--if-exists`, and the comparison of an existing object with the requested one.
-import { isDeepStrictEqual } from 'node:util'
+// `--if-absent` and `--if-exists`, and the creation that an equal object makes unnecessary.
+
 import { Flags } from '@oclif/core'
 import { type ErrorCode, ShoalError } from '../common/errors.ts'
+import { type Rules, refuseDifferent } from '../common/if-absent.ts'
 
 /** The flag `--if-absent`, with which a creation succeeds if an equal object exists already. */
 export const ifAbsentFlag = {
@@ -40,12 +41,13 @@ export async function named<T extends { name: string }>(list: Promise<T[]>, name
 }
 
 /** A creation that `--if-absent` may skip. */
-export interface Creation<Existing, Created> {
+export interface Creation<Request, Existing, Created> {
   /** Names the object in an error, as in `policy fast`. */
   what: string
   find: () => Promise<Existing | undefined>
-  /** The fields that an existing object must have. Undefined ones are not compared. */
-  wanted: { [K in keyof Existing]?: Existing[K] | undefined }
+  /** The body that `create` sends, with the type of its route, so that each field needs a rule. */
+  request: Request
+  rules: (existing: Existing) => NoInfer<Rules<Request, Existing>>
   create: () => Promise<Created>
 }
 
@@ -54,9 +56,13 @@ export interface Creation<Existing, Created> {
  * creates it at the same moment.
  * @throws ShoalError `exists` if the object differs, and the errors of `create`.
  */
-export async function createOnce<Existing extends object, Created extends object>(
+export async function createOnce<
+  Request extends object,
+  Existing extends object,
+  Created extends object,
+>(
   flags: { 'if-absent'?: boolean | undefined },
-  { what, find, wanted, create }: Creation<Existing, Created>,
+  { what, find, request, rules, create }: Creation<Request, Existing, Created>,
 ): Promise<(Existing & { changed: false }) | (Created & { changed: true })> {
   let existing = flags['if-absent'] ? await find() : undefined
   if (!existing) {
@@ -67,27 +73,18 @@ export async function createOnce<Existing extends object, Created extends object
       if (!existing) throw thrown
     }
   }
-  const differing = Object.entries(wanted).find(
-    ([key, value]) => value !== undefined && !isEqual(existing[key as keyof Existing], value),
-  )
-  if (differing) throw differentError(what, differing[0])
+  await refuseDifferent(what, request, existing, rules(existing))
   return { ...existing, changed: false }
 }
 
-/** Returns the error for an existing object that differs from the request in `field`. */
-export function differentError(what: string, field: string): ShoalError {
-  return new ShoalError('exists', `${what} already exists, and differs from the request`, {
-    why: `the difference is in: ${field.replace(/_ms$/, '').replaceAll('_', ' ')}`,
-    next: 'change the existing one, or choose another name',
-    data: { differs: field },
-  })
-}
-
 /**
- * Returns whether two settings have the same value. Lists are compared without regard to their
- * order.
+ * Returns a maker of rules for the fields that only the daemon can compare. `compare` calls the route that
+ * does so, at most once.
  */
-function isEqual(one: unknown, other: unknown): boolean {
-  const sorted = (value: unknown) => (Array.isArray(value) ? value.toSorted() : value)
-  return isDeepStrictEqual(sorted(one), sorted(other))
+export function hiddenRules(compare: () => Promise<{ differs: string[] }>) {
+  let reply: ReturnType<typeof compare> | undefined
+  return (field: string) => async (): Promise<boolean> => {
+    reply ??= compare()
+    return !(await reply).differs.includes(field)
+  }
 }

@@ -15,6 +15,12 @@ export const engineNameLabel = 'docker.name'
 /** The label that records the source of a clone which was created with `if_absent`. */
 export const cloneSourceLabel = 'shoal.source'
 
+/** The label that holds the checksum which the image of an imported volume was verified to have. */
+export const checksumLabel = 'shoal.checksum'
+
+/** The label in which `shoal apply` records the snapshot or the URL from which it has created a volume. */
+export const originLabel = 'shoal.origin'
+
 /** The label that holds the serial number of a volume's disk in a guest on vhost-user. */
 export const serialLabel = 'virtio.serial'
 

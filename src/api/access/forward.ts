@@ -17,7 +17,11 @@ declare module 'fastify' {
 }
 
 /** Returns the name of the peer for a request with these path parameters, which are not validated yet. */
-export type PeerChoice = (state: ClusterState, params: Record<string, string>) => string | undefined
+export type PeerChoice = (
+  state: ClusterState,
+  params: Record<string, string>,
+  services: Services,
+) => string | undefined | Promise<string | undefined>
 
 /** Installs the forwarding. Call it after `guardRoutes` and before registering routes. */
 export function forwardRequests(app: FastifyInstance, services: Services): void {
@@ -30,7 +34,11 @@ export function forwardRequests(app: FastifyInstance, services: Services): void 
       if (needsVoter) return services.sites.voterToAsk(opensTarget)
       if (!runsOn || caller.via !== null) return undefined
       services.requireCluster()
-      return runsOn(await services.cluster.state(), request.params as Record<string, string>)
+      return runsOn(
+        await services.cluster.state(),
+        request.params as Record<string, string>,
+        services,
+      )
     }
     const peer = headers[peerHeader] ?? (await choose())
     // All peers stream the same events, and only this one would notice a revoked token.

@@ -17,7 +17,7 @@ const unlisted = [
   /^(replica|channel)\./,
   // The steps of `shoal login`, `qualify`, `snapshot send` and `backup restore --cluster`.
   /^(sign_in|qualify|transfer|cluster_restore)\./,
-  /^(backup_target\.configuration|mirror\.adopt|disk\.check_add|alert\.compare_target)$/,
+  /^(backup_target\.configuration|mirror\.adopt|disk\.check_add|\w+\.compare(_\w+)?)$/,
   // What the prompts and the pages of the console are made of.
   /^(identity\.list|volume\.(search|snapshots|redundancy)|trend\.tasks|cluster\.(map|tree))$/,
   // Diagnosis and disaster recovery, whose results a person must judge.

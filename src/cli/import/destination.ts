@@ -5,7 +5,7 @@ import { open } from 'node:fs/promises'
 import type { ApiClient } from '../../api/client.ts'
 import type { Contract, Reply } from '../../api/contract.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
-import { importLabel } from '../../common/labels.ts'
+import { checksumLabel, importLabel } from '../../common/labels.ts'
 import { checkName, checkNewVolumeName } from '../../common/names.ts'
 import { Progress } from '../../common/text/progress.ts'
 import { partialName, refuseOtherImport, volumeSizeFor } from '../../common/unfinished-imports.ts'
@@ -13,6 +13,7 @@ import { type CopyTarget, ImageCopy } from '../../images/copy.ts'
 import type { Image } from '../../images/image.ts'
 import { runOrThrow } from '../../images/programs.ts'
 import type { ProgressSink } from '../../images/progress.ts'
+import { parseChecksum } from '../../images/staging.ts'
 import { hasCode, unlessAbsent } from '../repeatable.ts'
 import {
   type ByteRange,
@@ -108,6 +109,15 @@ export class Destination {
   async setMark(ifId: number, mark: string | null): Promise<void> {
     const body = { labels: { [importLabel]: mark } }
     await this.#api.call('volume.label', { params: { name: this.target.volume }, body, ifId })
+  }
+
+  /** Records the checksum of the image that the volume now holds, or removes that of an earlier one. */
+  async recordChecksum(checksum: string | undefined): Promise<void> {
+    const hex = checksum === undefined ? null : parseChecksum(checksum).hex
+    const volume = await this.find()
+    if (!volume || (volume.labels[checksumLabel] ?? null) === hex) return
+    const body = { labels: { [checksumLabel]: hex } }
+    await this.#api.call('volume.label', { params: { name: volume.name }, body, ifId: volume.id })
   }
 
   /**

@@ -26,6 +26,8 @@ export interface Field<T> {
    * dumped nor printed.
    */
   isWriteOnly?: boolean
+  /** Whether a dump omits the value, because it is valid only in this cluster. */
+  isLocal?: boolean
 }
 
 /** Returns the error for a value of the wrong type. */
@@ -150,6 +152,11 @@ export function table<T>(item: Field<T>): Field<Record<string, T>> {
 /** Returns `field` with `isWriteOnly` set, so that a dump omits it. */
 export function writeOnly<T>(field: Field<T>): Field<T> {
   return { ...field, isWriteOnly: true }
+}
+
+/** Returns `field` with `isLocal` set. */
+export function local<T>(field: Field<T>): Field<T> {
+  return { ...field, isLocal: true }
 }
 
 /**

@@ -124,7 +124,10 @@ export function toDocument(inventory: Inventory): Record<string, Table | Table[]
       const sorted = entries.toSorted((a, b) =>
         nameOf(kind, a).localeCompare(nameOf(kind, b), 'en'),
       )
-      const tables = sorted.map(entry => formatEntry(kind, entry))
+      const isDumped = ([key]: [string, unknown]) => !kind.fields[key]!.isLocal
+      const tables = sorted.map(entry =>
+        Object.fromEntries(Object.entries(formatEntry(kind, entry)).filter(isDumped)),
+      )
       return [kind.section, isSingle(kind) ? tables[0]! : tables] as const
     })
   return Object.fromEntries(sections)

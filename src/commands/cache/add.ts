@@ -1,8 +1,10 @@
 import { Args, Flags } from '@oclif/core'
+import type { Body } from '../../api/contract.ts'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { withTargetFlags } from '../../cli/errors/target-flags.ts'
 import { ifAbsentFlag, unlessAbsent } from '../../cli/repeatable.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
+import { notKept, refuseDifferent } from '../../common/if-absent.ts'
 import { formatSize, parseSize } from '../../common/units.ts'
 
 export default class CacheAdd extends ShoalCommand {
@@ -36,12 +38,15 @@ export default class CacheAdd extends ShoalCommand {
     const size = flags.size === undefined ? null : parseSize(flags.size)
     const api = this.client(flags)
     const own = flags['if-absent'] ? await unlessAbsent(api.call('cache.show')) : undefined
-    if (own?.path === path && own.state !== 'failed')
+    const body: Body<'cache.add'> = { path, size, wipe: flags.wipe }
+    if (own?.path === path && own.state !== 'failed') {
+      const rules = { size: size === null || size === own.size, wipe: notKept }
+      await refuseDifferent(`the cache ${path}`, body, own, rules)
       return this.print(flags.json, { ...own, changed: false }, () => `${path} is the cache`)
+    }
     const where = api.isLocal ? '' : ` on ${flags.peer ?? flags.server}`
     if (flags.wipe)
       await this.confirmDestructive(`destroy the contents of ${path}${where}`, path, flags)
-    const body = { path, size, wipe: flags.wipe }
     const cache = await api.call('cache.add', { body }).catch(thrown => {
       throw api.isLocal ? thrown : withTargetFlags(toShoalError(thrown), flags)
     })

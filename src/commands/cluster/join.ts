@@ -1,4 +1,5 @@
 import { Args, Flags } from '@oclif/core'
+import type { Body } from '../../api/contract.ts'
 import { stepAfterDisk } from '../../cli/add-disks.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import {
@@ -12,6 +13,7 @@ import {
 import { formatGrants } from '../../cli/format/resources.ts'
 import { readSecret } from '../../cli/secret.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { refuseDifferent } from '../../common/if-absent.ts'
 
 export default class ClusterJoin extends ShoalCommand {
   static override summary = 'Join a cluster with a token'
@@ -55,9 +57,18 @@ export default class ClusterJoin extends ShoalCommand {
     const token = await readToken(args.token, member !== undefined)
     if (member && token !== '' && clusterIdOf(token) !== member.id.replaceAll('-', ''))
       throw otherClusterError(member, 'the token is not one of that cluster')
+    const body: Body<'cluster.join'> = { token, witness, client }
+    if (member) {
+      const own = await api.call('peer.show', { params: { name: member.peer } })
+      await refuseDifferent(`peer ${own.name}`, body, own, {
+        token: true,
+        witness: !witness || own.is_witness === true,
+        client: !client || own.is_client,
+      })
+    }
     const joined = member
       ? await describeMembership(api, member)
-      : await api.call('cluster.join', { body: { token, witness, client } })
+      : await api.call('cluster.join', { body })
     const cluster = member ?? (await api.call('cluster.show'))
     const verb = member ? 'is a member of' : 'joined'
     if (!flags.json) this.log(`${joined.peer} ${verb} cluster ${cluster.name}`)

@@ -1,4 +1,5 @@
 import { Args, Flags } from '@oclif/core'
+import type { Body } from '../../api/contract.ts'
 import {
   addDisk,
   type Disk,
@@ -9,9 +10,10 @@ import {
 } from '../../cli/add-disks.ts'
 import { ChangeCommand, changeFlags, describeRisks, tryForecast } from '../../cli/change-command.ts'
 import { withTargetFlags } from '../../cli/errors/target-flags.ts'
-import { differentError, ifAbsentFlag } from '../../cli/repeatable.ts'
+import { ifAbsentFlag } from '../../cli/repeatable.ts'
 import { storesMax } from '../../common/disk-size.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
+import { notKept, refuseDifferent } from '../../common/if-absent.ts'
 import { parseSize } from '../../common/units.ts'
 
 export default class DiskAdd extends ChangeCommand {
@@ -89,7 +91,7 @@ export default class DiskAdd extends ChangeCommand {
         })
       : []
     if (present[0]) {
-      requireEqual(present, args.path, flags)
+      await requireEqual(present, wanted)
       const ids = present.map(one => one.id)
       const stores = (flags.stores !== undefined || ids.length > 1) && { stores: ids }
       const text = `${args.path} is ${ids.length > 1 ? 'the disks' : 'disk'} ${ids.join(', ')}`
@@ -125,13 +127,24 @@ export default class DiskAdd extends ChangeCommand {
   }
 }
 
-/** Compares the disks at `path` with the flags. @throws ShoalError `exists`. */
-function requireEqual(
-  present: readonly Disk[],
-  path: string,
-  { stores, encrypt }: { stores?: number | undefined; encrypt?: boolean | undefined },
-): void {
-  if (stores !== undefined && present.length !== stores) throw differentError(path, 'stores')
-  const plain = present.find(one => !one.encrypted)
-  if (encrypt && plain) throw differentError(`disk ${plain.id}`, 'encryption')
+/** Compares the disks at the path of `wanted` with that request. @throws ShoalError `exists`. */
+async function requireEqual(present: readonly Disk[], wanted: Body<'disk.add'>): Promise<void> {
+  for (const disk of present) {
+    await refuseDifferent(`disk ${disk.id} at ${wanted.path}`, wanted, disk, {
+      // It may be a link, or a drive that was divided.
+      path: true,
+      stores: (wanted.stores ?? present.length) === present.length,
+      // A disk may have grown since it was added.
+      size: (wanted.size ?? 0) <= disk.size,
+      class: (wanted.class ?? disk.class) === disk.class,
+      encrypt: !wanted.encrypt || disk.encrypted,
+      // Only the data process knows the log device of a disk.
+      log: true,
+      wipe: notKept,
+      existing: notKept,
+      allow_data_loss: notKept,
+      from_peer: notKept,
+      reserve: notKept,
+    })
+  }
 }

@@ -1,9 +1,11 @@
 import { Args } from '@oclif/core'
+import type { Body } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatHost, secretAdvice } from '../../cli/format/iscsi.ts'
-import { certificateFlags, withCertificates } from '../../cli/host-certificates.ts'
+import { certificateFlags, hasCertificates, withCertificates } from '../../cli/host-certificates.ts'
 import { hostFlags, hostSettings } from '../../cli/parse/iscsi-flags.ts'
-import { createOnce, ifAbsentFlag, named } from '../../cli/repeatable.ts'
+import { createOnce, hiddenRules, ifAbsentFlag, named } from '../../cli/repeatable.ts'
+import { isSame } from '../../common/if-absent.ts'
 import { canonicalInitiator, withPrefixLength } from '../../common/initiators.ts'
 
 export default class HostCreate extends ShoalCommand {
@@ -25,16 +27,28 @@ export default class HostCreate extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(HostCreate)
     const initiators = flags.initiator ?? null
-    const body = { name: args.name, initiators, ...(await hostSettings(flags)) }
+    const body: Body<'host.create'> = {
+      name: args.name,
+      initiators,
+      ...(await hostSettings(flags)),
+    }
     const api = this.client(flags)
+    const hidden = hiddenRules(() =>
+      api.call('host.compare', { params: args, body: { secret: body.secret! } }),
+    )
     const host = await createOnce(flags, {
       what: `host ${args.name}`,
       find: () => named(api.call('host.list'), args.name),
-      wanted: {
-        initiators: initiators?.map(canonicalInitiator) ?? [],
-        networks: body.networks?.map(withPrefixLength) ?? [],
-        chap: body.chap ?? undefined,
-      },
+      request: body,
+      rules: own => ({
+        initiators: isSame(initiators?.map(canonicalInitiator) ?? [], own.initiators),
+        networks: isSame(body.networks?.map(withPrefixLength) ?? [], own.networks),
+        chap: (body.chap ?? own.chap) === own.chap,
+        secret: body.secret === null || hidden('secret'),
+        certificates: hasCertificates(own.certificates, flags),
+        // They follow from the certificates.
+        certificate_ends_ms: true,
+      }),
       create: () =>
         withCertificates(api, args.name, flags, fields =>
           api.call('host.create', { body: { ...body, ...fields } }),

@@ -1,10 +1,12 @@
 import { Args, Flags } from '@oclif/core'
+import type { Body } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { followMirror } from '../../cli/follow-job.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { limitFlag, parseLimit } from '../../cli/parse/site-flags.ts'
 import { createOnce, ifAbsentFlag, named } from '../../cli/repeatable.ts'
 import { parsePositiveDuration } from '../../common/duration.ts'
+import { notKept } from '../../common/if-absent.ts'
 
 export default class MirrorCreate extends ShoalCommand {
   static override summary = 'Mirror volumes to another cluster'
@@ -46,7 +48,7 @@ export default class MirrorCreate extends ShoalCommand {
     const { args, argv, flags } = await this.parse(MirrorCreate)
     const api = this.client(flags)
     const { name } = args
-    const body = {
+    const body: Body<'mirror.create'> = {
       name,
       volumes: argv.slice(1) as string[],
       remote: flags.to,
@@ -55,11 +57,12 @@ export default class MirrorCreate extends ShoalCommand {
       limit: parseLimit(flags.limit),
       policy: flags['remote-policy'] ?? null,
     }
-    const { volumes, remote, every_ms, limit } = body
     const { changed, ...created } = await createOnce(flags, {
       what: `mirror ${name}`,
       find: () => named(api.call('mirror.list'), name),
-      wanted: { volumes, remote, every_ms, limit },
+      request: body,
+      // The policy is that in which the copies start. The other cluster may move them afterwards.
+      rules: () => ({ policy: notKept, decrypt: notKept }),
       create: () => api.call('mirror.create', { body }),
     })
     const mirror = flags.wait

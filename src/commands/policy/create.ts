@@ -1,15 +1,17 @@
 import { Args, Flags } from '@oclif/core'
+import type { Body } from '../../api/contract.ts'
 import { ChangeCommand, dryRunFlags } from '../../cli/change-command.ts'
 import { formatPolicy } from '../../cli/format/resources.ts'
 import { domains, parseDomainLimits } from '../../cli/parse/domain-limits.ts'
 import { diskLabelFlag, parseNames } from '../../cli/parse/lists.ts'
 import { settingFlags } from '../../cli/parse/setting-flags.ts'
-import { createOnce, differentError, ifAbsentFlag, named } from '../../cli/repeatable.ts'
+import { createOnce, ifAbsentFlag, named } from '../../cli/repeatable.ts'
 import { defaults } from '../../common/defaults.ts'
 import { widthMax } from '../../common/erasure-code.ts'
+import { isSame, notKept } from '../../common/if-absent.ts'
 import { copiesOfRule, parseClassRule } from '../../common/media.ts'
 import { policySettings } from '../../common/settings/policy.ts'
-import { firstDifference, parseSettings } from '../../common/settings/table.ts'
+import { mapSettings, parseSettings } from '../../common/settings/table.ts'
 
 export default class PolicyCreate extends ChangeCommand {
   static override summary = 'Create a redundancy and placement policy'
@@ -102,13 +104,13 @@ export default class PolicyCreate extends ChangeCommand {
       localize: flags.localize ?? null,
     }
     const options = { allow_short: flags['allow-short'], dry_run: flags['dry-run'] }
-    const body = { ...settings, ...definition, ...options }
+    const body: Body<'policy.create'> = { ...settings, ...definition, ...options }
     if (flags['dry-run']) {
       const planned = await api.call('policy.create', { body })
       const shown = { result: planned, text: formatPolicy(planned) }
       return this.previewAfter(shown, { type: 'policy_create', definition }, flags)
     }
-    const { ec, failure_domain, labels, localize, stretch } = body
+    const { ec, stretch } = body
     const copies =
       body.copies ??
       copiesOfRule(body.class) ??
@@ -117,15 +119,22 @@ export default class PolicyCreate extends ChangeCommand {
     const policy = await createOnce(flags, {
       what: `policy ${args.name}`,
       find: () => named(api.call('policy.list'), args.name),
-      wanted: {
-        ...{ ec, failure_domain, max_per, labels, localize, class: body.class },
-        copies: ec === null ? copies : null,
-        min_in_sync: flags['min-in-sync'],
-      },
+      request: body,
+      rules: own => ({
+        ...mapSettings(policySettings, (_, key) =>
+          [undefined, own.settings[key]].includes(settings[key]),
+        ),
+        copies: own.copies === (ec === null ? copies : null),
+        min_in_sync: (body.min_in_sync ?? own.min_in_sync) === own.min_in_sync,
+        pg_count: body.pg_count === null || (body.pg_count === own.pg_count && !own.follows_disks),
+        max_per: isSame(max_per, own.max_per),
+        // The zones are only checked. The policy keeps them as its limit per zone.
+        stretch: notKept,
+        allow_short: notKept,
+        dry_run: notKept,
+      }),
       create: () => api.call('policy.create', { body }),
     })
-    const differing = !policy.changed && firstDifference(policySettings, policy.settings, settings)
-    if (differing) throw differentError(`policy ${args.name}`, differing)
     this.print(flags.json, policy, () => formatPolicy(policy))
     if (policy.state === 'empty')
       this.note(`next: add disks on at least ${policy.width} peers (shoal disk add DEV)`)

@@ -1,8 +1,10 @@
 import { Args, Flags } from '@oclif/core'
+import type { Body } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatProject } from '../../cli/format/projects.ts'
 import { parseProjectFlags, projectFlags } from '../../cli/parse/project-flags.ts'
 import { createOnce, ifAbsentFlag, named } from '../../cli/repeatable.ts'
+import { notKept } from '../../common/if-absent.ts'
 
 export default class ProjectCreate extends ShoalCommand {
   static override summary = 'Create a project, which limits the volumes with one prefix'
@@ -34,13 +36,19 @@ export default class ProjectCreate extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ProjectCreate)
     const { name } = args
-    const wanted = { prefix: flags.prefix ?? `${name}-`, ...parseProjectFlags(flags) }
+    const body: Body<'project.create'> = {
+      name,
+      adopt: flags.adopt,
+      prefix: flags.prefix ?? `${name}-`,
+      ...parseProjectFlags(flags),
+    }
     const api = this.client(flags)
     const project = await createOnce(flags, {
       what: `project ${name}`,
       find: () => named(api.call('project.list'), name),
-      wanted,
-      create: () => api.call('project.create', { body: { name, adopt: flags.adopt, ...wanted } }),
+      request: body,
+      rules: () => ({ adopt: notKept }),
+      create: () => api.call('project.create', { body }),
     })
     this.print(flags.json, project, () => formatProject(project))
     if (flags.json || !project.changed) return

@@ -1,8 +1,10 @@
 import { Args, Flags } from '@oclif/core'
+import type { Body } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { createOnce, ifAbsentFlag, named } from '../../cli/repeatable.ts'
+import { createOnce, hiddenRules, ifAbsentFlag, named } from '../../cli/repeatable.ts'
 import { readFlagFile, serverUrl } from '../../cli/server-address.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { notKept } from '../../common/if-absent.ts'
 
 export default class RemoteAdd extends ShoalCommand {
   static override summary = 'Add another cluster to which mirrors can send'
@@ -56,7 +58,7 @@ export default class RemoteAdd extends ShoalCommand {
       throw new ShoalError('usage', 'a remote needs --url and --remote-token-file', {
         next: 'add --help for usage',
       })
-    const body = {
+    const body: Body<'remote.add'> = {
       name: args.name,
       urls: flags.url.map(serverUrl),
       token: readFlagFile('--remote-token-file', tokenFile).trim(),
@@ -64,10 +66,14 @@ export default class RemoteAdd extends ShoalCommand {
       replace: flags.replace,
     }
     const api = this.client(flags)
+    const hidden = hiddenRules(() =>
+      api.call('remote.compare', { params: args, body: { token: body.token, ca: body.ca } }),
+    )
     const added = await createOnce(flags, {
       what: `remote ${args.name}`,
       find: () => named(api.call('remote.list'), args.name),
-      wanted: { urls: body.urls },
+      request: body,
+      rules: () => ({ token: hidden('token'), ca: hidden('ca'), replace: notKept }),
       create: () => api.call('remote.add', { body }),
     })
     this.print(flags.json, added, () => `${added.changed ? 'added' : 'found'} remote ${added.name}`)

@@ -1,4 +1,5 @@
 import { Args, Flags } from '@oclif/core'
+import type { Body } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { followFirstStart } from '../../cli/follow-service.ts'
 import { formatService } from '../../cli/format/shares.ts'
@@ -6,6 +7,7 @@ import { accessFlags, listFlag } from '../../cli/parse/iscsi-flags.ts'
 import { probeFlag } from '../../cli/parse/share-flags.ts'
 import { createOnce, ifAbsentFlag } from '../../cli/repeatable.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { isSame, notKept } from '../../common/if-absent.ts'
 
 const exactlyOne = ['unit', 'domain', 'nbd']
 
@@ -66,9 +68,9 @@ export default class ServiceCreate extends ShoalCommand {
       throw new ShoalError('usage', 'a service needs a volume', { next: 'add --volume NAME[:DIR]' })
     const api = this.client(server)
     const program = unit === undefined ? 'domain' : 'unit'
-    const wanted = {
+    const body: Body<'service.create'> = {
       kind: flags.nbd ? 'nbd' : program,
-      target: unit ?? flags.domain,
+      target: unit ?? flags.domain ?? null,
       extra_units,
       volumes,
       address,
@@ -76,20 +78,30 @@ export default class ServiceCreate extends ShoalCommand {
       probe: flags.probe,
       hosts: flags.host ?? [],
       read_only_hosts: flags['read-only-host'] ?? [],
-    } as const
-    const rest = {
       name,
       peers,
       mkfs: flags.mkfs,
-      target: wanted.target ?? null,
       reuse_name: flags['reuse-name'],
     }
     const service = await createOnce(flags, {
       what: `service ${name}`,
       find: async () => (await api.call('service.list')).find(one => one.name === name),
-      wanted,
+      request: body,
+      rules: own => ({
+        target: body.target === null || body.target === own.target,
+        peers:
+          peers.length === 0 ||
+          isSame(
+            peers,
+            own.peers.map(one => one.name),
+          ),
+        // It applies only to a blank volume.
+        mkfs: notKept,
+        reuse_name: notKept,
+        enabled: notKept,
+      }),
       create: () =>
-        api.call('service.create', { body: { ...wanted, ...rest } }).catch(thrown => {
+        api.call('service.create', { body }).catch(thrown => {
           if (!(thrown instanceof ShoalError && thrown.data?.is_starting)) throw thrown
           return followFirstStart(api, name, text => this.note(text))
         }),

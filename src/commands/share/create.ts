@@ -4,7 +4,8 @@ import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatShare } from '../../cli/format/shares.ts'
 import { listFlag } from '../../cli/parse/iscsi-flags.ts'
 import { shareAccessFlags } from '../../cli/parse/share-flags.ts'
-import { createOnce, differentError, ifAbsentFlag } from '../../cli/repeatable.ts'
+import { createOnce, ifAbsentFlag } from '../../cli/repeatable.ts'
+import { isSame, notKept } from '../../common/if-absent.ts'
 import { withPrefixLength } from '../../common/initiators.ts'
 import { parseSize } from '../../common/units.ts'
 
@@ -77,25 +78,34 @@ export default class ShareCreate extends ShoalCommand {
       peers,
       reuse_name: flags['reuse-name'],
     }
-    const { protocol, address, root_squash, privileged_ports } = body
+    const volume = () => api.call('volume.show', { params: { name }, query: { usage: false } })
     const share = await createOnce(flags, {
       what: `share ${name}`,
       find: async () => (await api.call('share.list')).find(one => one.volume === name),
-      wanted: {
-        protocol,
-        address,
-        root_squash,
-        privileged_ports,
-        require_encryption: body.require_encryption,
-        networks: body.networks.map(withPrefixLength),
-        read_only_networks: body.read_only_networks.map(withPrefixLength),
-      },
+      request: body,
+      rules: own => ({
+        name: true,
+        size: (body.size ?? 0) <= own.size,
+        policy: body.policy === null || (async () => (await volume()).policy === body.policy),
+        encrypt: !body.encrypt || (async () => (await volume()).encrypted),
+        networks: isSame(body.networks.map(withPrefixLength), own.networks),
+        read_only_networks: isSame(
+          body.read_only_networks.map(withPrefixLength),
+          own.read_only_networks,
+        ),
+        peers:
+          peers.length === 0 ||
+          isSame(
+            peers,
+            own.peers.map(one => one.name),
+          ),
+        // It applies only to a blank volume.
+        file_system: notKept,
+        reuse_name: notKept,
+        enabled: notKept,
+      }),
       create: () => api.call('share.create', { body }),
     })
-    if (!share.changed && flags.encrypt) {
-      const { encrypted } = await api.call('volume.show', { params: { name } })
-      if (!encrypted) throw differentError(`share ${name}`, 'encryption')
-    }
     this.print(flags.json, share, () => formatShare(share))
     if (share.peers.length === 1) this.note('the share has one peer, and fails with it')
     if (share.networks.length + share.read_only_networks.length === 0)

@@ -1,4 +1,5 @@
 import { Args, Flags } from '@oclif/core'
+import type { Body } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { createOnce, ifAbsentFlag, named } from '../../cli/repeatable.ts'
 import { defaults } from '../../common/defaults.ts'
@@ -6,6 +7,9 @@ import { parseDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { roles } from '../../common/roles.ts'
 import { parseSize } from '../../common/units.ts'
+
+/** The end of a token is computed up to this long before the cluster records its creation. */
+const commitDelayMs = 60_000
 
 export default class TokenCreate extends ShoalCommand {
   static override summary = 'Create a token for the remote API'
@@ -73,7 +77,7 @@ export default class TokenCreate extends ShoalCommand {
     }
     const quota = flags.quota === undefined ? null : parseSize(flags.quota)
     const { role, project, lasting, prefix = null } = flags
-    const body = {
+    const body: Body<'token.create'> = {
       name: args.name,
       role,
       ttl_ms,
@@ -89,7 +93,15 @@ export default class TokenCreate extends ShoalCommand {
         const found = await named(api.call('token.list'), args.name)
         return found?.state === 'active' ? found : undefined
       },
-      wanted: { role, quota, ...(project ? { project } : { prefix }) },
+      request: body,
+      rules: own => ({
+        prefix: project !== undefined || prefix === own.prefix,
+        // A renewal lengthens the life of a token, and its parent may shorten it.
+        ttl_ms:
+          own.parent !== null ||
+          Date.parse(own.expires_at) - Date.parse(own.created_at) >= ttl_ms - commitDelayMs,
+        lasting: !lasting || own.parent === null,
+      }),
       create: () => api.call('token.create', { body }),
     })
     this.print(flags.json, created, () => (created.changed ? created.token : ''))

@@ -1,5 +1,6 @@
 import { Args, Flags, type Interfaces } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
+import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { importByDaemon } from '../../cli/import/by-daemon.ts'
 import { readChangeList } from '../../cli/import/change-list.ts'
@@ -10,8 +11,14 @@ import { hasCode } from '../../cli/repeatable.ts'
 import { readSecret } from '../../cli/secret.ts'
 import { type ByteRange, parseBase } from '../../cli/transfer.ts'
 import { ShoalError } from '../../common/errors.ts'
-import { importLabel, liveCopyPrefix, liveSwitchPrefix } from '../../common/labels.ts'
-import { formatSize } from '../../common/units.ts'
+import { differentError, refuseDifferent } from '../../common/if-absent.ts'
+import {
+  checksumLabel,
+  importLabel,
+  liveCopyPrefix,
+  liveSwitchPrefix,
+} from '../../common/labels.ts'
+import { formatSize, parseSize } from '../../common/units.ts'
 import { type Image, inspectImage } from '../../images/image.ts'
 import { imageFormats } from '../../images/layers.ts'
 import { importWarnings, sectorWarning } from '../../images/partition-table.ts'
@@ -92,7 +99,10 @@ export default class VolumeImport extends ShoalCommand {
       helpValue: 'FILE',
       dependsOn: ['from'],
     }),
-    'if-absent': Flags.boolean({ description: 'succeed if the volume exists, whatever it holds' }),
+    'if-absent': Flags.boolean({
+      description:
+        'succeed if the volume exists with these settings; only --checksum compares its source',
+    }),
     policy: Flags.string({
       description:
         'policy of the volume (default: that of its project, or the policy named default)',
@@ -136,6 +146,7 @@ export default class VolumeImport extends ShoalCommand {
     })
     if (flags['if-absent'] && (await isComplete(destination))) {
       const existing = await api.call('volume.show', { params: { name } })
+      await refuseOtherVolume(existing, flags)
       return this.print(flags.json, { ...existing, changed: false }, () => `found volume ${name}`)
     }
     let report: Report
@@ -143,6 +154,7 @@ export default class VolumeImport extends ShoalCommand {
     else if (isTask) report = await this.#importByDaemon(source, destination, api, flags)
     else if (isDomainDisk) report = await this.#importDomainDisk(source, destination, api, flags)
     else report = await this.#importSource(source, destination, flags)
+    if (!isTask) await destination.recordChecksum(flags.checksum)
     const volume = await api.call('volume.show', { params: { name } })
     const verb = flags.from === undefined ? 'imported' : 'updated'
     const proof = report.verified ? 'equal to the source' : 'not compared with the source'
@@ -266,6 +278,31 @@ function refuseUnusedFlags(flags: Values, isPipe: boolean): void {
     throw new ShoalError('usage', '--size is only for an image on standard input')
   if (isPipe && (flags.from ?? flags.checksum) !== undefined)
     throw new ShoalError('usage', '--from and --checksum are not for an image on standard input')
+}
+
+/** Compares an existing volume with the flags. @throws ShoalError `exists`. */
+async function refuseOtherVolume(volume: Reply<'volume.show'>, flags: Values): Promise<void> {
+  const { policy = volume.policy, snapshot, encrypt } = flags
+  const checksum = flags.checksum && parseChecksum(flags.checksum).hex
+  const recorded = volume.labels[checksumLabel]
+  if (checksum && recorded === undefined) {
+    const label = `shoal volume label ${volume.name} ${checksumLabel}=${checksum}`
+    const next = `choose another name; if it was imported from this image, record that: ${label}`
+    throw differentError(volume.name, 'checksum', next)
+  }
+  const block_size = flags['block-size'] === undefined ? undefined : Number(flags['block-size'])
+  const size = flags.size === undefined ? 0 : parseSize(flags.size)
+  await refuseDifferent(
+    volume.name,
+    { policy, block_size, size, checksum, snapshot, encrypt },
+    volume,
+    {
+      size: size <= volume.size,
+      checksum: (checksum ?? recorded) === recorded,
+      snapshot: snapshot === undefined || volume.snapshots.includes(snapshot),
+      encrypt: !encrypt || volume.encrypted,
+    },
+  )
 }
 
 /** Returns whether the volume exists, and is not the target of an import that is running or was killed. */

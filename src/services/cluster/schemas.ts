@@ -33,6 +33,7 @@ export const PeerSchema = Model('Peer', {
     }),
   ),
   is_client: Type.Boolean(),
+  is_witness: Type.Optional(Type.Literal(true)),
   grants: Type.Optional(
     Type.Array(GrantSchema, { description: 'present if the peer is a restricted client' }),
   ),

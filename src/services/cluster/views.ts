@@ -87,6 +87,7 @@ export function peerView(
     only_copies: own.reduce((sum, disk) => sum + held(disk.id).soleReplicas, 0),
     out_of_sync: own.reduce((sum, disk) => sum + held(disk.id).outOfSync, 0),
     is_client: peer.client,
+    ...(peer.witness && { is_witness: true }),
     ...(peer.grants && { grants: peer.grants.flatMap(one => grantView(state, one) ?? []) }),
     is_voter: state.voters.includes(peer.id),
     is_leader: state.leader === peer.id,

@@ -1,10 +1,12 @@
 // The passwords of SMB users. The cluster state has their NT hashes, sealed once for each candidate
 // (docs/internals/failover.md, rule S4).
+import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, ServiceReport, ShareUser } from '../../data/state.ts'
 import type { Service } from '../../state/exports/services.ts'
-import type { Share } from '../../state/exports/shares.ts'
+import { type Share, sharesOf } from '../../state/exports/shares.ts'
 import { isShare } from '../../state/exports/workloads.ts'
+import { findVolume } from '../../state/lookups.ts'
 import { isApplied, updateCommand } from './changes.ts'
 
 /** The word order, the shifts and the constant of each round of MD4 (RFC 1320, section 3.4). */
@@ -45,6 +47,15 @@ export function ntHash(password: string): string {
 /** Returns the users of a service; none unless it is an SMB share. */
 export function usersOf(service: Service): ShareUser[] {
   return isShare(service) ? service.settings.protocol.share.users : []
+}
+
+/** Returns a user of the share `name`. @throws ShoalError `not_found`. */
+export function findUser(state: ClusterState, name: string, user: string): ShareUser {
+  const { id } = findVolume(state, name)
+  const users = sharesOf(state).flatMap(share => (share.volume === id ? usersOf(share) : []))
+  const found = users.find(one => one.name === user)
+  if (found) return found
+  throw new ShoalError('not_found', `share ${name} has no user ${user}`)
 }
 
 /** Returns the settings of a share with other users. */

@@ -3,8 +3,9 @@
 
 import { refuseSmaller } from '../../common/clone-size.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { differentError, notKept, refuseDifferent } from '../../common/if-absent.ts'
 import { limitsInForce } from '../../common/io-limits.ts'
-import { checkLabels, cloneSourceLabel, type Labels } from '../../common/labels.ts'
+import { checkLabels, cloneSourceLabel, includesLabels, type Labels } from '../../common/labels.ts'
 import { checkNewVolumeName, isSnapshotName } from '../../common/names.ts'
 import type { Random } from '../../common/random.ts'
 import type { Caller } from '../../common/roles.ts'
@@ -20,13 +21,7 @@ import { findSnapshot, findVolume, parentOf } from '../../state/lookups.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
 import { sweepAdvice } from '../cluster/sweeps.ts'
 import type { PresenceOf } from '../cluster/views.ts'
-import {
-  acceptSettings,
-  differentError,
-  expectedSharing,
-  isTaken,
-  refuseDifferent,
-} from './if-absent.ts'
+import { finishThick, isTaken, settingRules } from './if-absent.ts'
 import { checkNewSettings, createVolumes } from './settings.ts'
 import { refuseRepeated } from './snapshots/guards.ts'
 import type { Snapshots } from './snapshots/snapshots.ts'
@@ -103,7 +98,7 @@ export class Clones {
       )
     } catch (thrown) {
       if (!wanted.if_absent || !isTaken(thrown)) throw thrown
-      return this.#findEqual({ ...wanted, labels, settings })
+      return this.#findEqual(wanted, labels)
     }
   }
 
@@ -141,9 +136,8 @@ export class Clones {
     return volumeViews(state, this.#init.presenceOf, undefined, volumes)
   }
 
-  async #findEqual(request: Omit<Request, 'caller'>) {
-    const { names, size, policy, labels } = request
-    const encrypted = request.encrypt || undefined
+  async #findEqual(request: NewClones, labels: Labels) {
+    const { names, size = 0, policy } = request
     const state = await this.#cluster.state()
     const records = names.flatMap(name => volumeNamed(state, name) ?? [])
     const views = volumeViews(state, this.#init.presenceOf, undefined, records)
@@ -152,10 +146,18 @@ export class Clones {
     for (const view of views) {
       if (view.labels[cloneSourceLabel] !== labels[cloneSourceLabel])
         throw differentError(view.name, 'source')
-      const shared = expectedSharing(state, view.name, request.shared ?? false)
-      refuseDifferent(view, { size, policy: policy ?? undefined, shared, encrypted }, labels)
+      await refuseDifferent(view.name, request, view, {
+        ...settingRules(state, view.name, request),
+        names: true,
+        // A clone may have grown since its creation.
+        size: size <= view.size,
+        policy: policy === null || policy === view.policy,
+        labels: includesLabels(view.labels, labels),
+        encrypt: !request.encrypt || view.encrypted,
+        if_absent: notKept,
+      })
     }
-    await acceptSettings(this.#cluster, names, request.settings)
+    await finishThick(this.#cluster, names, request)
     const now = await this.#cluster.state()
     const clones = names.map(name => findVolume(now, name))
     return volumeViews(now, this.#init.presenceOf, undefined, clones)

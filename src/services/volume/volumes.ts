@@ -3,10 +3,12 @@
 
 import { defaults } from '../../common/defaults.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { differentError, notKept, refuseDifferent } from '../../common/if-absent.ts'
 import {
   checkLabelChanges,
   checkLabels,
   cloneSourceLabel,
+  includesLabels,
   type LabelChanges,
   type Labels,
 } from '../../common/labels.ts'
@@ -54,13 +56,7 @@ import {
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
 import { feasibleCopies } from '../cluster/policies/default-policy.ts'
 import type { PresenceOf } from '../cluster/views.ts'
-import {
-  acceptSettings,
-  differentError,
-  expectedSharing,
-  isTaken,
-  refuseDifferent,
-} from './if-absent.ts'
+import { finishThick, isTaken, settingRules } from './if-absent.ts'
 import { layoutOf, type VolumeLayout } from './layout.ts'
 import { type ListQuery, selectPage } from './listing.ts'
 import { type PolicyRecoveryView, recoverPolicy } from './policy-recovery.ts'
@@ -230,14 +226,18 @@ export class Volumes {
       if (!wanted.if_absent || !isTaken(thrown)) throw thrown
       const existing = await this.#find(name)
       const isClone = existing.parent !== null || cloneSourceLabel in existing.labels
-      const policy = choosePolicy(await this.#cluster.state(), wanted.policy, name).name
       if (isClone) throw differentError(name, 'source')
-      const encrypted = encrypt || undefined
-      // A volume may have grown since its creation.
-      const size = Math.max(size_bytes, existing.size)
-      const isShared = expectedSharing(await this.#cluster.state(), name, shared)
-      refuseDifferent(existing, { size, block_size, policy, shared: isShared, encrypted }, labels)
-      await acceptSettings(this.#cluster, [name], settings)
+      const state = await this.#cluster.state()
+      await refuseDifferent(name, wanted, existing, {
+        ...settingRules(state, name, wanted),
+        // A volume may have grown since its creation.
+        size: size_bytes <= existing.size,
+        policy: choosePolicy(state, wanted.policy, name).name === existing.policy,
+        labels: includesLabels(existing.labels, labels),
+        encrypt: !encrypt || existing.encrypted,
+        if_absent: notKept,
+      })
+      await finishThick(this.#cluster, [name], wanted)
       return this.#find(name)
     }
   }

@@ -325,4 +325,42 @@ test('the origin of a new volume is checked before anything changes', async () =
     assert.match(await refusal(`[[volume]]\nname = "new"\n${keys}`), error)
 })
 
+test('an existing volume must have the origin that its entry names', async () => {
+  const entry = (name: string, keys: string) => `[[volume]]\nname = "${name}"\n${keys}`
+  const image = (digit: string) => `import = "https://a.test/b"\nchecksum = "${digit.repeat(64)}"`
+  await takeSnapshot(fixture.api, 'base@newer')
+  await apply(entry('staging', 'from = "base@s"'))
+  await apply(entry('staging', 'from = "base@s"\nlabels = { team = "shop" }'))
+  assert.is((await show('staging')).labels['shoal.origin'], 'base@s')
+  for (const keys of ['from = "base@newer"', image('a')])
+    assert.match(await refusal(entry('staging', keys)), 'is a clone of base@s')
+  const body = { labels: { 'shoal.checksum': 'a'.repeat(64) } }
+  await fixture.api.call('volume.label', { params: { name: 'base' }, body })
+  assert.equal(await plan(entry('base', image('a'))), [])
+  assert.match(await refusal(entry('base', image('b'))), 'its origin cannot change')
+  assert.not.match(formatToml(toDocument(await readInventory(fixture.api))), /shoal\.(or|ch)/)
+})
+
+test('each key that a dump omits is compared, or only steers a creation', () => {
+  const comparedByKind = [
+    /^volume\.(from|import|checksum)$/,
+    /^alert_target\./,
+    /^service\.serve_on$/,
+    /^backup_target\.(peer_credentials|virtual_hosted)$/,
+  ]
+  const steering = /\.(allow_short|decrypt|format|mkfs|remote_policy|snapshot)$/
+  const ignored = kinds.flatMap(({ section, fields, secrets = [] }) =>
+    Object.keys(fields)
+      .filter(key => fields[key]!.isWriteOnly && !secrets.includes(key))
+      .map(key => `${section}.${key}`)
+      .filter(key => ![...comparedByKind, steering].some(one => one.test(key))),
+  )
+  // These say how the bucket is reached, and take effect with its next change.
+  const ofTieBreaker = ['region', 'peer_credentials', 'virtual_hosted']
+  assert.equal(
+    ignored,
+    ofTieBreaker.map(key => `tie_breaker.${key}`),
+  )
+})
+
 test.run()

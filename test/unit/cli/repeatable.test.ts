@@ -87,7 +87,8 @@ test('a creation that loses a race returns the winner, unless that differs', asy
       {
         what: 'it',
         find: async () => found.shift(),
-        wanted: { size },
+        request: { size },
+        rules: () => ({}),
         create: () => Promise.reject(new ShoalError('exists', 'taken')),
       },
     )

@@ -33,6 +33,18 @@ export const backupTargets = defineKind({
         immutable_for: one.lock_ms ?? null,
       })),
   adjust: ({ encrypt, key_file }) => ({ encrypt: key_file === undefined ? encrypt : true }),
+  hasHiddenChange: async ({ name, peer_credentials, virtual_hosted }, { url }, { api }) => {
+    if ((peer_credentials ?? virtual_hosted) === undefined || !url!.startsWith('s3:')) return false
+    // They are stored among the secrets, which only an administrator may compare.
+    if ((await api.call('token.whoami')).role !== 'admin') return false
+    const none = { endpoint: null, region: null, ca: null, key: null }
+    const keyless = { access_key_id: null, secret_access_key: null, peer_credentials: true }
+    const body = { url: url!, ...none, ...keyless, virtual_hosted }
+    const { differs } = await api.call('backup_target.compare', { params: { name }, body })
+    const hasOwnCredentials = differs.includes('access_key_id')
+    if (peer_credentials === hasOwnCredentials) return true
+    return virtual_hosted !== undefined && differs.includes('virtual_hosted')
+  },
   create: (wanted, context) => {
     if (wanted.encrypt === undefined && wanted.key_file === undefined) {
       throw new ShoalError('usage', 'the backup target needs a key', {

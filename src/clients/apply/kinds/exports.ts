@@ -168,14 +168,21 @@ export const iscsiExports = defineKind({
     peers: names,
     ...accessFields,
     enabled: is.flag,
-    target: is.writeOnly(is.text),
+    target: is.local(is.textual(text => text.toLowerCase(), String)),
   },
   id: ['volume'],
+  fixed: { target: recreate },
   isRemovedFirst: true,
   read: api =>
     showAll(api, 'iscsi', async name => {
-      const { hosts, paths, enabled } = await api.call('iscsi.show', { params: { name } })
-      return { volume: name, peers: paths.map(one => one.peer).sort(), ...accessOf(hosts), enabled }
+      const { hosts, paths, enabled, target } = await api.call('iscsi.show', { params: { name } })
+      return {
+        volume: name,
+        peers: paths.map(one => one.peer).sort(),
+        ...accessOf(hosts),
+        enabled,
+        target,
+      }
     }),
   references,
   adjust: adjustAccess,
@@ -207,17 +214,18 @@ export const nvmeExports = defineKind({
     hosts: names,
     transports: is.set<'tcp' | 'rdma'>(is.choice('tcp', 'rdma')),
     enabled: is.flag,
-    port: is.writeOnly(is.count(65_535)),
+    port: is.local(is.count(65_535)),
   },
   id: ['volume'],
-  fixed: { transports: recreate },
+  fixed: { transports: recreate, port: recreate },
   isRemovedFirst: true,
   read: api =>
     showAll(api, 'nvme', async name => {
       const { hosts, peers, transports, state } = await api.call('nvme.show', { params: { name } })
       const sorted = { hosts: hosts.toSorted(), transports: transports.toSorted() }
       const enabled = state !== 'disabled'
-      return { volume: name, peers: peers.map(one => one.name).sort(), ...sorted, enabled }
+      const port = Number(peers[0]?.portal?.split(':').at(-1)) || undefined
+      return { volume: name, peers: peers.map(one => one.name).sort(), ...sorted, enabled, port }
     }),
   references,
   create: (wanted, { api }) => {

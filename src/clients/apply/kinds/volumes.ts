@@ -5,7 +5,13 @@ import type { Reply } from '../../../api/contract.ts'
 import { checkCompressible } from '../../../common/compressible.ts'
 import { defaults } from '../../../common/defaults.ts'
 import { ShoalError } from '../../../common/errors.ts'
-import { checkLabels, driverLabelOf, type Labels } from '../../../common/labels.ts'
+import {
+  checkLabels,
+  checksumLabel,
+  driverLabelOf,
+  type Labels,
+  originLabel,
+} from '../../../common/labels.ts'
 import { describeOversize } from '../../../common/pool-size.ts'
 import type { PlannedVolume } from '../../../common/project-limits.ts'
 import { pickSettings } from '../../../common/settings/table.ts'
@@ -17,7 +23,13 @@ import * as is from '../fields.ts'
 import { type Context, defineKind, type PlacementStep, required, type Values } from '../kind.ts'
 import { settingFields, settingRisks } from '../setting-fields.ts'
 import { isWeaker } from './policies.ts'
-import { awaitTask, checkSource, sourceFields } from './volume-sources.ts'
+import {
+  awaitTask,
+  checkSource,
+  originLabels,
+  refuseOtherOrigin,
+  sourceFields,
+} from './volume-sources.ts'
 
 const labelTable = is.table(is.text)
 
@@ -38,7 +50,10 @@ type Volume = Values<typeof fields>
  * The ID and the complete labels of each volume that was read, which its entry does not show. Steps
  * pass the ID, so that they cannot affect a new volume that has taken the same name.
  */
-const records = new WeakMap<Volume, { id: number; labels: Labels; isProvisional: boolean }>()
+const records = new WeakMap<
+  Volume,
+  { id: number; labels: Labels; isProvisional: boolean; view: Reply<'volume.list'>[number] }
+>()
 /**
  * The list of all volumes, which is read once for each plan to find the former names of renamed
  * volumes.
@@ -62,7 +77,9 @@ export const volumes = defineKind({
     return all
       .filter(one => !goneStates.includes(one.state))
       .map(one => {
-        const { name, size, settings, labels, conversion } = one
+        const { name, size, settings, conversion } = one
+        // These describe the data, which a dump does not have.
+        const { [originLabel]: _origin, [checksumLabel]: _checksum, ...labels } = one.labels
         const volume = {
           name,
           size,
@@ -74,7 +91,7 @@ export const volumes = defineKind({
           ...settings,
         }
         const isProvisional = isUnfinishedImport(one) || restored.has(name)
-        records.set(volume, { id: one.id, labels, isProvisional })
+        records.set(volume, { id: one.id, labels, isProvisional, view: one })
         return volume
       })
   },
@@ -84,6 +101,11 @@ export const volumes = defineKind({
     size: size && Math.max(size, current.size!),
     labels: labels && { ...foreignLabels(records.get(current)!.labels), ...labels },
   }),
+  hasHiddenChange: async (wanted, current, context) => {
+    const { view, isProvisional } = records.get(current)!
+    if (!isProvisional) await refuseOtherOrigin(wanted, view, context)
+    return false
+  },
   create: async (wanted, context) => {
     const { api } = context
     checkCompressible(wanted)
@@ -233,7 +255,7 @@ async function create(api: Api, wanted: Volume & { name: string }, signal?: Abor
   if (from !== undefined)
     return api.call('volume.clone', {
       params: { name: from },
-      body: { names: [name], size, ...common },
+      body: { names: [name], size, ...common, labels: { ...labels, ...originLabels(wanted) } },
     })
   if (wanted.import === undefined)
     return api.call('volume.create', { body: { name, size: size!, block_size, ...common } })
@@ -244,7 +266,8 @@ async function create(api: Api, wanted: Volume & { name: string }, signal?: Abor
   const query = { usage: false, current: true }
   const imported = await api.call('volume.show', { params: { name }, query })
   const grown = size !== undefined && size > imported.size ? size : undefined
-  return update(api, imported, { ...settings, labels: wanted.labels, size: grown })
+  const all = { ...imported.labels, ...wanted.labels, ...originLabels(wanted) }
+  return update(api, imported, { ...settings, labels: all, size: grown })
 }
 
 async function update(

@@ -1,7 +1,9 @@
 import { Args, Flags } from '@oclif/core'
+import type { Body } from '../../../api/contract.ts'
 import { ShoalCommand } from '../../../cli/base-command.ts'
-import { createOnce, differentError, ifAbsentFlag, named } from '../../../cli/repeatable.ts'
+import { createOnce, ifAbsentFlag, named } from '../../../cli/repeatable.ts'
 import { readSecret } from '../../../cli/secret.ts'
+import { notKept } from '../../../common/if-absent.ts'
 
 export default class AlertTargetAdd extends ShoalCommand {
   static override summary = 'Send alerts to a webhook or by mail'
@@ -41,7 +43,7 @@ export default class AlertTargetAdd extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(AlertTargetAdd)
-    const body = {
+    const body: Body<'alert.add_target'> = {
       name: args.name,
       webhook: await readUrl(flags.webhook),
       smtp: await readUrl(flags.smtp),
@@ -52,14 +54,21 @@ export default class AlertTargetAdd extends ShoalCommand {
     }
     const api = this.client(flags)
     const what = `alert target ${args.name}`
+    const hasAddress = async () => (await api.call('alert.compare_target', { body })).equal
     const added = await createOnce(flags, {
       what,
       find: () => named(api.call('alert.list_targets'), args.name),
-      wanted: { severity: body.severity },
+      request: body,
+      rules: () => ({
+        webhook: body.webhook === null || hasAddress,
+        // The daemon compares the sender and the recipients together with the server.
+        smtp: body.smtp === null || hasAddress,
+        from: true,
+        to: true,
+        replace: notKept,
+      }),
       create: () => api.call('alert.add_target', { body }),
     })
-    if (!added.changed && !(await api.call('alert.compare_target', { body })).equal)
-      throw differentError(what, 'address')
     const verb = added.changed ? 'added' : 'found'
     this.print(flags.json, added, () => `${verb} ${what}: ${added.destination}`)
     if (added.changed && !flags.json) this.note(`next: shoal alert test ${added.name}`)

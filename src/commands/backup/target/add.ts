@@ -1,5 +1,7 @@
+import { existsSync } from 'node:fs'
 import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../../../api/client.ts'
+import type { Body, Reply } from '../../../api/contract.ts'
 import {
   backupKeyAdvice,
   backupKeyFlags,
@@ -9,9 +11,14 @@ import {
 import { confirmFlags, ShoalCommand } from '../../../cli/base-command.ts'
 import { bucketBody, bucketFlags } from '../../../cli/bucket-flags.ts'
 import { formatTargetMode } from '../../../cli/format/sites.ts'
-import { createOnce, ifAbsentFlag, named } from '../../../cli/repeatable.ts'
+import { createOnce, hiddenRules, ifAbsentFlag, named } from '../../../cli/repeatable.ts'
+import { readFlagFile } from '../../../cli/server-address.ts'
 import { parsePositiveDuration } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
+import { notKept, type Rules } from '../../../common/if-absent.ts'
+
+type Request = Body<'backup_target.add'>
+type Target = Reply<'backup_target.add'>
 
 export default class BackupTargetAdd extends ShoalCommand {
   static override summary = 'Add a bucket or a directory that stores backups'
@@ -74,8 +81,9 @@ export default class BackupTargetAdd extends ShoalCommand {
     }
     const newKeyFile = flags['new-key-file']
     const lock = flags['immutable-for']
-    const body = {
+    const body: Request = {
       name,
+      key: null,
       url,
       ...bucketBody(url, flags),
       replace: flags.replace,
@@ -84,7 +92,7 @@ export default class BackupTargetAdd extends ShoalCommand {
     }
     const api = this.client(flags)
     const find = () => named(api.call('backup_target.list'), name)
-    const place = { url: url.replace(/\/+$/, ''), endpoint: flags.endpoint?.replace(/\/+$/, '') }
+    const place = placeOf(body)
     const old = flags.replace ? await find() : undefined
     // In the same place, the daemon accepts only the key that the backups have.
     const hasMoved = old?.url !== place.url || (old.endpoint ?? undefined) !== place.endpoint
@@ -97,12 +105,8 @@ export default class BackupTargetAdd extends ShoalCommand {
     const added = await createOnce(flags, {
       what: `backup target ${name}`,
       find,
-      wanted: {
-        ...place,
-        region: flags.region,
-        encrypted: (newKeyFile ?? flags['key-file']) !== undefined,
-        lock_ms: body.lock_ms ?? null,
-      },
+      request: body,
+      rules: own => rulesOf(api, body, own, flags),
       create: () =>
         withBackupKey(flags, { name, url }, key =>
           api.call('backup_target.add', {
@@ -134,6 +138,47 @@ export default class BackupTargetAdd extends ShoalCommand {
     if (earlier !== null)
       this.note(`its earlier backups are not encrypted: shoal backup list ${earlier}`)
     if (flags['new-key-file']) this.note(backupKeyAdvice(flags['new-key-file']))
+  }
+}
+
+/** Returns the place of a request as the cluster shows it. */
+function placeOf({ url, endpoint }: Request) {
+  return { url: url.replace(/\/+$/, ''), endpoint: endpoint?.replace(/\/+$/, '') }
+}
+
+/** Returns how `--if-absent` compares a request with the target `own`. */
+function rulesOf(
+  api: ApiClient,
+  body: Request,
+  own: Target,
+  flags: KeyFlags,
+): Rules<Request, Target> {
+  const { name, replace: _, lock_ms = null, as_of, ...access } = body
+  const { 'key-file': keyFile, 'new-key-file': newKeyFile } = flags
+  // The file of a new key may have been moved to a safe place.
+  const path = keyFile ?? (newKeyFile && existsSync(newKeyFile) ? newKeyFile : undefined)
+  const hidden = hiddenRules(() => {
+    const key =
+      path === undefined ? null : readFlagFile(keyFile ? '--key-file' : '--new-key-file', path)
+    return api.call('backup_target.compare', { params: { name }, body: { ...access, key } })
+  })
+  const { url, endpoint = own.endpoint } = placeOf(body)
+  return {
+    url: url === own.url,
+    endpoint: endpoint === own.endpoint,
+    region: (body.region ?? own.region) === own.region,
+    lock_ms: lock_ms === own.lock_ms,
+    as_of: as_of === undefined ? !own.as_of : Date.parse(as_of) === Date.parse(own.as_of ?? ''),
+    encrypt: ((keyFile ?? newKeyFile) !== undefined) === own.encrypted,
+    key: hidden('key'),
+    ca: hidden('ca'),
+    access_key_id: hidden('access_key_id'),
+    secret_access_key: hidden('secret_access_key'),
+    peer_credentials: hidden('access_key_id'),
+    proxy: hidden('proxy'),
+    virtual_hosted: hidden('virtual_hosted'),
+    replace: notKept,
+    forget_key: notKept,
   }
 }
 

@@ -1,7 +1,8 @@
 import { Args, Flags } from '@oclif/core'
+import type { Body } from '../../../api/contract.ts'
 import { ShoalCommand } from '../../../cli/base-command.ts'
 import { renderFields } from '../../../cli/format/output.ts'
-import { createOnce, ifAbsentFlag } from '../../../cli/repeatable.ts'
+import { createOnce, hiddenRules, ifAbsentFlag } from '../../../cli/repeatable.ts'
 import { readSecret } from '../../../cli/secret.ts'
 import { ShoalError } from '../../../common/errors.ts'
 
@@ -31,15 +32,19 @@ export default class ShareUserSet extends ShoalCommand {
     const password = flags['password-stdin'] ? await readSecret('password: ') : null
     if (password !== null && (password.length < 8 || password.length > 127))
       throw new ShoalError('usage', 'invalid password', { next: 'use 8 to 127 characters' })
-    const body = { password, read_only: flags['read-only'] === true }
+    const body: Body<'share.set_user'> = { password, read_only: flags['read-only'] === true }
     const api = this.client(flags)
+    const hidden = hiddenRules(() =>
+      api.call('share.compare_user', { params: args, body: { password: password! } }),
+    )
     const user = await createOnce(flags, {
       what: `user ${args.user}`,
       find: async () => {
         const { users } = await api.call('share.show', { params: { name: args.name } })
         return users.find(one => one.name === args.user)
       },
-      wanted: { read_only: body.read_only },
+      request: body,
+      rules: () => ({ password: password === null || hidden('password') }),
       create: () => api.call('share.set_user', { params: args, body }),
     })
     this.print(flags.json, user, () =>

@@ -24,6 +24,7 @@ import {
 import { newWorkload, workloadWrite } from '../../../state/exports/workloads.ts'
 import { requireTrusted } from '../../../state/grants.ts'
 import { findVolume } from '../../../state/lookups.ts'
+import { openOwnCopy } from '../../../state/own-copy.ts'
 import { findPeer } from '../../cluster/membership/peers.ts'
 import { ntHash, usersOf, withAllCopies, withUsers } from '../passwords.ts'
 import { canListNetwork } from '../servers/ganesha.ts'
@@ -277,6 +278,14 @@ export class Shares {
     })
     await this.#lifecycle.settle(volume)
     return { name: user, read_only, password: given === null ? password : null }
+  }
+
+  /** Returns whether a user has `password`. @throws ShoalError `unavailable` if this peer has no copy. */
+  async hasPassword(
+    { copies }: { copies: { sealed: string }[] },
+    password: string,
+  ): Promise<boolean> {
+    return (await openOwnCopy(this.#lifecycle.cluster, copies)) === ntHash(password)
   }
 
   /** Removes an SMB user, and ends its sessions. @throws ShoalError `not_found`; `timeout`. */

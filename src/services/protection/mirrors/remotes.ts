@@ -82,6 +82,17 @@ export class Remotes {
     return this.#save(remote, token)
   }
 
+  /** Returns the fields of `wanted` in which the remote `name` differs. @throws ShoalError `not_found`. */
+  async hiddenDifferences(
+    name: string,
+    wanted: Pick<NewRemote, 'token' | 'ca'>,
+  ): Promise<string[]> {
+    const remote = findRemote(await this.#context.cluster.state(), name)
+    const hasToken = wanted.token === (await this.#tokenOf(remote))
+    const hasCa = wanted.ca?.trim() === remote.ca?.trim()
+    return [...(hasToken ? [] : ['token']), ...(hasCa ? [] : ['ca'])]
+  }
+
   async #save(remote: Omit<RemoteRecord, 'sealed'>, token: string): Promise<RemoteView> {
     const { cluster, secrets } = this.#context
     await secrets.store({ token }, sealed =>

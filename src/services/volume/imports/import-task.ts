@@ -5,7 +5,7 @@ import { rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../../common/errors.ts'
-import { importLabel } from '../../../common/labels.ts'
+import { checksumLabel, importLabel } from '../../../common/labels.ts'
 import type { Random } from '../../../common/random.ts'
 import {
   type ImportSettings,
@@ -21,6 +21,7 @@ import { ImageCopy } from '../../../images/copy.ts'
 import type { Image } from '../../../images/image.ts'
 import { importWarnings } from '../../../images/partition-table.ts'
 import { ImageReader, type ReaderOrder } from '../../../images/reader.ts'
+import { parseChecksum } from '../../../images/staging.ts'
 import { native, unwrap } from '../../../native.ts'
 import { canonicalName } from '../../../state/exports/held-names.ts'
 import { isTransferExport } from '../../../state/exports/transfer-exports.ts'
@@ -101,7 +102,7 @@ export function importTask(context: ImportContext): TaskKind<Import> {
           cluster.change(state => {
             const volume = requireVolume(state, task.data)
             const commands = [...releaseOf(state, volume), ...completeImport(state, volume)]
-            return [...commands, ...task.complete(state)]
+            return [...commands, ...recordChecksum(volume, task.data), ...task.complete(state)]
           }),
       },
     ],
@@ -233,6 +234,12 @@ function requireVolume(state: ClusterState, data: Import): VolumeRecord {
   const volume = findVolume(state, data)
   if (volume) return volume
   throw new ShoalError('conflict', `${partialName(data.volume)} was deleted during its import`)
+}
+
+function recordChecksum({ id }: VolumeRecord, { checksum }: Import): Command[] {
+  if (checksum === undefined) return []
+  const changes = { [checksumLabel]: parseChecksum(checksum).hex }
+  return [{ type: 'set_labels', volume: id, snapshot: null, changes }]
 }
 
 function releaseOf(state: ClusterState, { id }: VolumeRecord): Command[] {

@@ -1,8 +1,10 @@
 // Passes the secrets of hosts on to the peers that check them: the gateways, and the peers of the host's NVMe
 // exports (docs/internals/iscsi.md, rule G16). The cluster state has one sealed copy for each such peer.
+
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { ClusterState, HostRecord } from '../../../data/state.ts'
 import { nvmeExportsOf } from '../../../state/exports/services.ts'
+import { openOwnCopy } from '../../../state/own-copy.ts'
 
 /** The secret of a host, and the one with which a target proves itself to that host. */
 export interface HostSecrets {
@@ -53,6 +55,15 @@ export class SecretCopies {
       }
     }
   }
+}
+
+/** Returns whether a host has `secret`. @throws ShoalError `unavailable` if this peer has no copy of it. */
+export async function hasSecret(
+  cluster: ClusterPort,
+  { chap }: HostRecord,
+  secret: string,
+): Promise<boolean> {
+  return chap !== null && (await openOwnCopy(cluster, chap.copies)).split(separator)[0] === secret
 }
 
 /** Returns the peers that check a host's secret, as far as they have published their keys. */

@@ -1,5 +1,7 @@
 // The iSCSI operations that the API offers, bound to the cluster.
+
 import type { ClusterPort } from '../../../data/cluster-port.ts'
+import { hasSecret } from './host-secrets.ts'
 import { createHost, deleteHost, setHost } from './hosts.ts'
 import { removePortal, setPortal } from './portals.ts'
 import {
@@ -20,6 +22,7 @@ export function iscsiService(cluster: ClusterPort, selfId: () => number | null) 
     removePortal: removePortal.bind(null, cluster),
     createHost: createHost.bind(null, cluster, selfId),
     setHost: setHost.bind(null, cluster, selfId),
+    hasSecret: hasSecret.bind(null, cluster),
     deleteHost: deleteHost.bind(null, cluster),
     createTarget: createTarget.bind(null, cluster),
     showTarget: showTarget.bind(null, cluster),

@@ -3,9 +3,11 @@
 
 import type { Clock } from '../../../common/clock.ts'
 import { isOutage, ShoalError, toShoalError } from '../../../common/errors.ts'
+import { differentError, notKept, refuseDifferent } from '../../../common/if-absent.ts'
 import {
   checkLabelChanges,
   checkLabels,
+  includesLabels,
   type LabelChanges,
   type Labels,
   labelsMax,
@@ -29,7 +31,7 @@ import {
   recycledNamed,
   volumeWithId,
 } from '../../../state/lookups.ts'
-import { differentError, isTaken, refuseDifferent } from '../if-absent.ts'
+import { isTaken } from '../if-absent.ts'
 import { type ListQuery, selectPage } from '../listing.ts'
 import { measureEach } from '../usage.ts'
 import { type Alongside, cutGroup, newIdentity } from './cut.ts'
@@ -66,7 +68,7 @@ export interface NewSnapshots {
   /** Disregard the limits on the space of snapshots. */
   force?: boolean | undefined
   labels?: Labels
-  /** Accept snapshots of these names that were taken together, and have these labels. */
+  /** Accept snapshots of these names that were taken together, and as this request would take them. */
   if_absent?: boolean
 }
 
@@ -80,6 +82,27 @@ export interface SnapshotsInit {
    */
   refuseExcess: (state: ClusterState, volumes: readonly VolumeRecord[]) => Promise<void>
   freezer: Pick<Freezer, 'run' | 'guestsOf'>
+}
+
+/** Checks an existing snapshot against a request for its name. @throws ShoalError `exists`. */
+function refuseOtherSnapshot(
+  state: ClusterState,
+  view: SnapshotView,
+  wanted: NewSnapshots,
+): Promise<void> {
+  const { volume, snapshot } = findSnapshot(state, view.name)
+  const lifetime = (endMs: number | null) => (endMs === null ? null : endMs - snapshot.created_ms)
+  // A detached volume has nothing to freeze.
+  const wasDetached = volume.attachments.length === 0 && !(consistencyLabel in view.labels)
+  return refuseDifferent(view.name, wanted, view, {
+    snapshots: true,
+    keep_ms: wanted.keep_ms === lifetime(snapshot.expires_ms),
+    lock_ms: (wanted.lock_ms ?? 0) <= (lifetime(snapshot.locked_until_ms) ?? 0),
+    freeze: !wanted.freeze || view.frozen || wasDetached,
+    labels: includesLabels(view.labels, wanted.labels ?? {}),
+    force: notKept,
+    if_absent: notKept,
+  })
 }
 
 /** The snapshot service. Methods throw `not_found` for an unknown volume or snapshot. */
@@ -204,7 +227,8 @@ export class Snapshots {
       const views = found.flatMap(one => (one.status === 'fulfilled' ? [one.value] : []))
       if (views.length < found.length || views.some(one => one.group !== views[0]!.group))
         throw differentError(views[0]?.name ?? wanted.snapshots[0]!, 'group')
-      for (const view of views) refuseDifferent(view, {}, wanted.labels ?? {})
+      const state = await this.#cluster.state()
+      for (const view of views) await refuseOtherSnapshot(state, view, wanted)
       return views
     }
   }

@@ -1,0 +1,164 @@
+// Repeats a creation with --if-absent, once for each flag of its command, with another value of that flag.
+// The commands run in this process. The compiler checks those that need a second cluster or a file server.
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { Readable } from 'node:stream'
+import { mock } from 'node:test'
+import type { Command } from '@oclif/core'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { loadCommands } from '../../../src/cli/main.ts'
+import { toShoalError } from '../../../src/common/errors.ts'
+import { refuseDifferent } from '../../../src/common/if-absent.ts'
+import { packageRoot } from '../../../src/common/version.ts'
+import { createHostCredentials } from '../../../src/services/remote-api/x509.ts'
+import { before } from '../../helpers/before.ts'
+import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+
+const test = suite('--if-absent')
+const config = await loadCommands(packageRoot, 'source')
+let fixture: ApiFixture
+
+before(test, async () => {
+  const state = { ...threePeers(), time_ms: Date.now() }
+  fixture = await startApi(data => Object.assign(data, { state, selfId: 1 }))
+  writeFileSync(join(fixture.dir, 'cache'), '')
+  mkdirSync(join(fixture.dir, 'tls'))
+  writeFileSync(join(fixture.dir, 'tls/client-cert.pem'), createHostCredentials('h').certificate)
+})
+test.after(() => fixture.close())
+
+/** Runs a command, and returns `ok`, or the code and the text of its error. */
+async function run(id: string, line: string, input = ''): Promise<string> {
+  const Class = await config.findCommand(id)!.load()
+  const words = line.replaceAll('DIR', fixture.dir).split(' ')
+  const argv = [...words, '--server', fixture.api.socketPath]
+  const command: Command = Reflect.construct(Class, [argv, config])
+  mock.method(process.stdout, 'write', () => true)
+  mock.method(process.stderr, 'write', () => true)
+  mock.getter(process, 'stdin', () => Readable.from([Buffer.from(input)]))
+  try {
+    await command.run()
+    return 'ok'
+  } catch (thrown) {
+    const { code, message } = toShoalError(thrown)
+    return `${code}: ${message}`
+  } finally {
+    mock.restoreAll()
+  }
+}
+
+/** A creation: its arguments, its flags, and the flags of its command that describe no object. */
+interface Case {
+  args: string
+  flags?: Record<string, string>
+  steering?: string[]
+}
+
+/** In an order in which each finds what it refers to. */
+const cases: Record<string, Case> = {
+  'policy:create': { args: 'p', steering: ['allow-short', 'dry-run', 'rate'] },
+  'project:create': { args: 'shop', steering: ['adopt'] },
+  'token:create': { args: 't', flags: { role: 'viewer' }, steering: ['lasting'] },
+  'host:create': { args: 'h', flags: { initiator: 'iqn.2004-10.com.example:h', 'no-chap': '' } },
+  'volume:create': { args: 'v', flags: { size: '1GiB' } },
+  // A detached volume has nothing to freeze.
+  'snapshot:create': { args: 'v@s', steering: ['force', 'freeze'] },
+  'volume:clone': { args: 'v@s c' },
+  'volume:import': {
+    args: 'v /dev/null',
+    steering: ['allow-unencrypted-files', 'follow-references', 'force', 'format', 'no-verify'],
+  },
+  'cache:add': { args: 'DIR/cache', steering: ['wipe', 'confirm', 'no-prompt'] },
+}
+
+/** A value that no creation above has, by the name of a flag or of its value. */
+const otherValues: Record<string, string> = {
+  'ADDRESS/BITS': '10.0.0.0/8',
+  'KEY=VALUE': 'a=b',
+  'VOLUME@NAME': 'v@s',
+  COUNT: '7',
+  DURATION: '90d',
+  SIZE: '8GiB',
+  certificate: 'DIR/tls/client-cert.pem',
+  checksum: '0'.repeat(64),
+  class: 'hdd',
+  domain: 'rack',
+  ec: '2+1',
+  groups: '1024',
+  initiator: 'iqn.2004-10.com.example:other',
+  'max-per': 'rack=1',
+  'min-in-sync': '3',
+  'overcommit-max': '2',
+  policy: 'p',
+  quota: '1GiB --prefix q-',
+  replicas: '1',
+  role: 'admin',
+  'snapshot-space-max': '1GiB',
+  stretch: 'a,b',
+  'tls-dir': 'DIR/tls',
+  weight: '7',
+}
+
+function otherWords(flag: Command.Flag.Cached): string {
+  if (flag.type === 'boolean') return `--${flag.name}`
+  const form = String(flag.helpValue).replace('|none', '')
+  const value = otherValues[flag.name] ?? otherValues[form] ?? flag.options?.at(-1) ?? 'other'
+  return `--${flag.name} ${value}`
+}
+
+function lineOf({ args, flags = {} }: Case, replaced = ''): string {
+  const kept = Object.entries(flags).filter(([name]) => name.replace(/^no-/, '') !== replaced)
+  return [args, '--if-absent', ...kept.map(([name, value]) => `--${name} ${value}`.trim())].join(
+    ' ',
+  )
+}
+
+test('a creation can be repeated, and fails if any flag asks for another object', async () => {
+  const accepted: string[] = []
+  for (const [id, creation] of Object.entries(cases)) {
+    assert.is(await run(id, lineOf(creation)), 'ok', id)
+    assert.is(await run(id, lineOf(creation)), 'ok', id)
+    for (const flag of Object.values(config.findCommand(id)!.flags)) {
+      const isSteering = ['if-absent', ...(creation.steering ?? [])].includes(flag.name)
+      if (isSteering || flag.helpGroup === 'GLOBAL') continue
+      const line = `${lineOf(creation, flag.name)} ${otherWords(flag)}`
+      const outcome = await run(id, line, 'another-secret')
+      // These do not go with the other words of the line.
+      const isUnfit = id === 'volume:import' && /^(size|url-stdin|from|changes)$/.test(flag.name)
+      if (isUnfit ? outcome === 'ok' : !outcome.includes('differs from the request'))
+        accepted.push(`${id} ${line}: ${outcome}`)
+    }
+  }
+  assert.equal(accepted, [])
+})
+
+test('a snapshot is accepted with its own lock and retention', async () => {
+  const create = (flags: string) => run('snapshot:create', `v@locked --if-absent ${flags}`)
+  assert.is(await create('--keep 30d --lock-for 7d'), 'ok')
+  assert.is(await create('--keep 30d --lock-for 7d'), 'ok')
+  assert.match(await create('--lock-for 7d'), /^exists/)
+})
+
+test('a secret is compared', async () => {
+  const line = 'esx --initiator iqn.2004-10.com.example:esx --secret-stdin --if-absent'
+  assert.is(await run('host:create', line, 'the-first-secret'), 'ok')
+  assert.is(await run('host:create', line, 'the-first-secret'), 'ok')
+  assert.match(await run('host:create', line, 'the-second-secret'), /^exists/)
+})
+
+test('an import accepts the volume that has its checksum', async () => {
+  const [own, other] = ['a', 'b'].map(digit => digit.repeat(64))
+  await run('volume:label', `v shoal.checksum=${own}`)
+  assert.is(await run('volume:import', `v /dev/null --if-absent --checksum sha256:${own}`), 'ok')
+  assert.match(await run('volume:import', `v /dev/null --if-absent --checksum ${other}`), /^exists/)
+})
+
+test('a field without a rule or a counterpart is a difference', async () => {
+  const request: object = { name: 'a', added_later: 1 }
+  const error = await failure(refuseDifferent('a', request, { name: 'a' }, {}), 'exists')
+  assert.equal(error.data, { differs: 'added_later' })
+})
+
+test.run()
