@@ -94,8 +94,7 @@ const ataErrorIds = [5, 187, 197]
 export async function readSmart(path: string): Promise<SmartReading> {
   const drive = await findDrive(path).catch(() => null)
   if (drive === null) return unknown('it is not a block device')
-  // Debian installs smartctl in a directory that is not in the PATH of all users.
-  const env = { ...process.env, PATH: `${process.env.PATH}:/usr/sbin`, LC_ALL: 'C' }
+  const env = { ...process.env, LC_ALL: 'C' }
   const ending = await runBounded('smartctl', [...options, drive], timeoutMs, env)
   if (ending === 'missing') return unknown('smartctl is not installed (smartmontools)')
   // The exit status is a bit mask that is also nonzero for a drive that has logged an error.

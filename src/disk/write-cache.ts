@@ -82,7 +82,7 @@ export function parseCacheState(output: string): CacheState {
  * smartctl is stuck in the kernel.
  */
 export function askDrive(node: string): Promise<CacheState> {
-  const env = { ...process.env, PATH: `${process.env.PATH}:/usr/sbin`, LC_ALL: 'C' }
+  const env = { ...process.env, LC_ALL: 'C' }
   const args = ['--nocheck=standby', '--get=wcache', `/dev/${node}`]
   const limits = { env, timeout: smartctlTimeoutMs, killSignal: 'SIGKILL' } as const
   return new Promise(resolve => {

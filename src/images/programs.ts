@@ -37,9 +37,7 @@ export interface Program {
 
 /** Starts a command. @throws ShoalError `unsupported` if its program is not installed. */
 export function start(command: string[], input: IOType | Readable | number = 'ignore'): Program {
-  // Debian installs blkid in a directory that is not in the PATH of all users.
-  const PATH = `${process.env.PATH}:/usr/sbin:/sbin`
-  const missing = ['setpriv', command[0]!].find(program => !isInPath(program, PATH))
+  const missing = ['setpriv', command[0]!].find(program => !isInPath(program))
   if (missing) {
     throw new ShoalError('unsupported', `${missing} is not installed`, {
       next: `install the package ${packages[missing] ?? missing}`,
@@ -47,7 +45,7 @@ export function start(command: string[], input: IOType | Readable | number = 'ig
   }
   const child = spawn('setpriv', ['--pdeathsig', 'KILL', ...command], {
     stdio: [input, 'pipe', 'pipe'],
-    env: { ...process.env, PATH, LC_ALL: 'C.UTF-8', LANGUAGE: '' },
+    env: { ...process.env, LC_ALL: 'C.UTF-8', LANGUAGE: '' },
   })
   const exit = Promise.all([once(child, 'exit'), text(child.stderr!)]).then(
     ([[status, signal], errors]) => ({

@@ -1,6 +1,6 @@
-// Determines how programs are invoked, so that the commands that the demo suggests can be pasted
-// into a shell.
-import { accessSync, constants } from 'node:fs'
+// Finds programs. bin/with-node has added the system's directories to the PATH, so every caller and every
+// child process finds the same ones, also under cron.
+import { accessSync, constants, existsSync } from 'node:fs'
 import { delimiter, join, sep } from 'node:path'
 import { packageRoot } from '../version.ts'
 
@@ -16,6 +16,12 @@ export function programPath(root = packageRoot, cwd = process.cwd()): string {
 /** Returns true if an executable named `program` exists in a directory of `path`. */
 export function isInPath(program: string, path = process.env.PATH ?? ''): boolean {
   return findInPath(program, path) !== undefined
+}
+
+/** Returns true if the system whose root directory is `root`, such as a container's host, has `program`. */
+export function isInstalledIn(root: string, program: string): boolean {
+  const dirs = ['usr/sbin', 'usr/bin', 'sbin', 'bin', 'usr/local/sbin', 'usr/local/bin']
+  return dirs.some(dir => existsSync(join(root, dir, program)))
 }
 
 /** Returns the first executable named `program` in the directories of `path`. */

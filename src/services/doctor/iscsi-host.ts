@@ -1,8 +1,10 @@
 // The checks of `shoal doctor --iscsi-host`, for a Linux machine that uses iSCSI exports
 // (docs/operating/iscsi-nvme.md#iscsi). They need no daemon. A gateway itself needs no program and no module.
+
 import { existsSync, readdirSync, readFileSync, realpathSync } from 'node:fs'
 import { release } from 'node:os'
 import { join } from 'node:path'
+import { isInstalledIn } from '../../common/os/program-path.ts'
 import { type Check, finding, ok, sortBySeverity } from './check.ts'
 
 /** The programs that an iSCSI host needs, each with its Debian package. */
@@ -12,7 +14,6 @@ const programs = {
   multipath: 'multipath-tools',
   multipathd: 'multipath-tools',
 }
-const programDirs = ['usr/sbin', 'usr/bin', 'sbin', 'bin', 'usr/local/sbin', 'usr/local/bin']
 const modules = ['iscsi_tcp', 'dm_multipath', 'dm_service_time', 'scsi_dh_alua']
 /**
  * The shortest safe recovery timeout of a host. A gateway may apply a write for 4 s after its path
@@ -31,8 +32,7 @@ export function runIscsiHostChecks(root = '/', kernel = release()): Check[] {
 }
 
 function checkPrograms(root: string): Check {
-  const isInstalled = (name: string) => programDirs.some(dir => existsSync(join(root, dir, name)))
-  const missing = Object.entries(programs).filter(([name]) => !isInstalled(name))
+  const missing = Object.entries(programs).filter(([name]) => !isInstalledIn(root, name))
   if (missing.length === 0) return ok('iscsi_programs', 'installed')
   const message = `these programs are missing: ${missing.map(([name]) => name).join(', ')}`
   const packages = [...new Set(missing.map(([, from]) => from))].join(' ')

@@ -1,8 +1,8 @@
-// Tests the launcher bin/with-node on a machine without Node.js.
+// Tests the launcher bin/with-node.
 import { execFileSync, spawnSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { packageRoot } from '../../../src/common/version.ts'
@@ -27,6 +27,13 @@ withNode('without Node.js, the error suggests scripts/setup', () => {
   assert.match(ran.stderr, /^error: no Node\.js/)
   assert.match(ran.stderr, /^next: .*scripts\/setup/m)
   assert.not.match(ran.stderr, 'npm ci', 'npm ci rejects the lock file')
+})
+
+withNode("the programs of the system are found with cron's PATH", () => {
+  const script = "child_process.execFileSync('blkid', ['--version']).toString()"
+  const env = { PATH: `${dirname(process.execPath)}:/usr/bin:/bin` }
+  const output = execFileSync(join(packageRoot, 'bin/with-node'), ['-p', script], { env })
+  assert.match(String(output), 'util-linux')
 })
 
 withNode.run()
