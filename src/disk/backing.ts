@@ -1,8 +1,12 @@
 // Refuses a new disk whose storage is already in use, judging by the devices and files beneath its
 // path. `Disks` calls it first. The data process then compares the contents, which also reveals the
 // paths whose relation the kernel does not know, such as two sessions with one iSCSI target.
+
+import { readFile } from 'node:fs/promises'
+import { basename } from 'node:path'
 import { ShoalError } from '../common/errors.ts'
 import { findOverlap, type Layer } from '../common/os/device-stack.ts'
+import { formatSize } from '../common/units.ts'
 
 /** A serving disk of this peer, with the layers beneath it. */
 export interface StackedDisk {
@@ -20,6 +24,34 @@ const volumeDevice = /^\/dev\/(ublkb|nbd)\d/
 /** Returns the layer beneath a disk that may be a Shoal volume, if there is one. */
 export function findVolumeDevice(layers: readonly Layer[]): Layer | undefined {
   return layers.find(layer => volumeDevice.test(layer.path))
+}
+
+/** A store reads and writes blocks of this size, past the page cache. */
+const blockBytes = 4096
+
+/**
+ * Checks the logical sector size of the device at `path`, whose top layer is the first of `layers`.
+ * @throws ShoalError `refused` if a store could not address its blocks.
+ */
+export async function checkSectorSize(
+  path: string,
+  [top]: readonly Layer[],
+  sysfs = '/sys',
+): Promise<void> {
+  if (!top?.path.startsWith('/dev/')) return
+  const read = (queue: string) =>
+    readFile(`${sysfs}/class/block/${basename(top.path)}/${queue}/logical_block_size`, 'utf8')
+  // A partition has the queue of its drive.
+  const bytes = Number(
+    await read('queue')
+      .catch(() => read('../queue'))
+      .catch(() => 0),
+  )
+  if (bytes <= blockBytes) return
+  throw new ShoalError('refused', `${path} has sectors of ${formatSize(bytes)}`, {
+    why: `Shoal needs logical sectors of at most ${formatSize(blockBytes)}`,
+    next: 'format the drive with smaller sectors, as with "nvme format --lbaf", or choose another disk',
+  })
 }
 
 /**

@@ -15,7 +15,7 @@ import type { DiskProbe, LocalDisk } from '../data/protocol.ts'
 import type { ClusterState, DiskClass, DiskRecord } from '../data/state.ts'
 import { countReplicas } from '../state/holdings.ts'
 import { newKey } from '../state/keys.ts'
-import { checkBacking } from './backing.ts'
+import { checkBacking, checkSectorSize } from './backing.ts'
 import { ownPartitionsOf } from './divided-drive.ts'
 import {
   clusterDiskError,
@@ -208,6 +208,7 @@ export class NewDiskChecks {
       return { id: one.disk_id, path: one.path, layers: await layersOf(one.path) }
     })
     const layers = await layersOf(path)
+    await checkSectorSize(path, layers)
     checkBacking(path, layers, await Promise.all(disks))
     const cache = await this.#cluster.data.request('cache.get', {})
     if (cache?.state === 'active' && findOverlap(layers, await layersOf(cache.path))) {

@@ -31,6 +31,11 @@ const signatures: Signature[] = [
     title: 'a backup of Proxmox VE',
     next: 'restore it with "qmrestore --storage", or unpack it with "vma extract" and import each disk',
   },
+  {
+    magic: 'rbd image v2\n',
+    title: 'a Ceph image from "rbd export --export-format 2"',
+    next: 'export it without --export-format, which gives a raw image; for its snapshots, use "rbd export-diff" and "shoal snapshot receive"',
+  },
   { magic: '\xbe\xba\xfe\xca\0\0\0\0', ...esxiSnapshot },
   { magic: '7z\xbc\xaf\x27\x1c', title: 'a 7-Zip archive', next: unpack('7z') },
   { magic: 'Rar!\x1a\x07', title: 'a RAR archive', next: unpack('unrar') },

@@ -66,7 +66,12 @@ test('a file that only QEMU takes for a raw image is one only on request', async
 })
 
 test('a file of a known format that QEMU cannot read is a raw image only by force', async () => {
-  const magics = { seSparse: 'bebafeca00000000', 'Proxmox VE': '564d4100', LZ4: '04224d18' }
+  const magics = {
+    seSparse: 'bebafeca00000000',
+    'Proxmox VE': '564d4100',
+    LZ4: '04224d18',
+    'export-format 2': Buffer.from('rbd image v2\n').toString('hex'),
+  }
   const file = join(dir, 'download.img')
   for (const [title, magic] of Object.entries(magics)) {
     writeFileSync(file, Buffer.concat([Buffer.from(magic, 'hex')], 4096))

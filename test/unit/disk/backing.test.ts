@@ -6,7 +6,7 @@ import { dirname, join } from 'node:path'
 import { test } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type Layer, layersOf } from '../../../src/common/os/device-stack.ts'
-import { checkBacking } from '../../../src/disk/backing.ts'
+import { checkBacking, checkSectorSize } from '../../../src/disk/backing.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'shoal-backing-'))
 test.after(() => rmSync(dir, { recursive: true }))
@@ -49,6 +49,24 @@ test('disks may share a file system or a drive, but not a range of it', async ()
   assert.not.throws(beside(0, 100))
   assert.not.throws(beside(200, 300))
   assert.throws(beside(199, 300), /overlaps disk 1/)
+})
+
+test('a drive with sectors larger than a block is refused, and so is its partition', async () => {
+  const sysfs = join(dir, 'sectors')
+  mkdirSync(join(sysfs, 'class/block'), { recursive: true })
+  for (const part of ['queue', 'sdz1']) mkdirSync(join(sysfs, 'sdz', part), { recursive: true })
+  symlinkSync(join(sysfs, 'sdz'), join(sysfs, 'class/block/sdz'))
+  symlinkSync(join(sysfs, 'sdz/sdz1'), join(sysfs, 'class/block/sdz1'))
+  for (const path of ['/dev/sdz', '/dev/sdz1']) {
+    const layer = { id: path, path, start: 0, end: 1, isShared: false, holeBytes: 0 }
+    writeFileSync(join(sysfs, 'sdz/queue/logical_block_size'), '4096\n')
+    await checkSectorSize(path, [layer], sysfs)
+    writeFileSync(join(sysfs, 'sdz/queue/logical_block_size'), '16384\n')
+    assert.match(
+      String(await checkSectorSize(path, [layer], sysfs).catch(String)),
+      'sectors of 16KiB',
+    )
+  }
 })
 
 test.run()
