@@ -26,10 +26,18 @@ export const configKeys = {
   'peer.name': {
     kind: 'text',
     default: null,
-    doc: 'Name of this peer, unique in the cluster. Default: the host name.',
+    doc: 'Name with which this peer joins, unique in the cluster. Default: the host name.',
   },
-  'peer.rack': { kind: 'text', default: '', doc: 'Rack of this peer, used as a failure domain.' },
-  'peer.zone': { kind: 'text', default: '', doc: 'Zone of this peer, used as a failure domain.' },
+  'peer.rack': {
+    kind: 'text',
+    default: '',
+    doc: 'Rack with which this peer joins, used as a failure domain. Change it later with shoal peer set.',
+  },
+  'peer.zone': {
+    kind: 'text',
+    default: '',
+    doc: 'Zone with which this peer joins, used as a failure domain. Change it later with shoal peer set.',
+  },
   'api.socket': {
     kind: 'text',
     default: null,

@@ -18,6 +18,13 @@ const columns: Column<Setting>[] = [
   { header: 'source', value: row => row.source },
 ]
 
+function describeIgnored(name: string, value: string): string {
+  const level = name.replace('peer.', '')
+  const remedy =
+    level === 'name' ? '' : `; to move it: shoal peer set PEER --domain ${level}=${value}`
+  return `warning: ${name} = "${value}" is not in force, because it applies only when a peer joins${remedy}`
+}
+
 export default class ConfigShow extends ShoalCommand {
   static override summary = 'Show the settings with which the daemon runs, and their sources'
   static override description =
@@ -50,6 +57,7 @@ export default class ConfigShow extends ShoalCommand {
     )
     this.print(flags.json, { settings, error }, () => renderTable(settings, columns))
     for (const one of settings) {
+      if (one.ignored !== undefined) this.note(describeIgnored(one.name, one.ignored))
       if (one.next_start === undefined) continue
       this.note(`${one.name} becomes ${formatValue(one.next_start)} when the daemon is restarted`)
     }

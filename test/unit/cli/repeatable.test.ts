@@ -16,8 +16,9 @@ const test = suite('repeatable commands')
 let fixture: ApiFixture
 
 before(test, async () => {
-  const prepare = (data: ApiFixture['data']) =>
-    Object.assign(data, { state: threePeers(), selfId: 1 })
+  const state = threePeers()
+  state.peers[0]!.domains.rack = 'r1'
+  const prepare = (data: ApiFixture['data']) => Object.assign(data, { state, selfId: 1 })
   fixture = await startApi(prepare, { flags: { 'peer.rack': 'r1' } })
 })
 test.after(() => fixture.close())
@@ -116,6 +117,13 @@ test('the settings in force are shown with the changes that await a restart', as
   )
   writeFileSync(path, '[log]\nkep = 9')
   assert.match((await shoal('config show log')).stderr, /would not start again.*log\.kep/)
+})
+
+test('a zone in the file is not promised to a member', async () => {
+  writeFileSync(join(fixture.dir, 'shoal.toml'), '[peer]\nzone = "west"')
+  const { stdout, stderr } = await shoal('config show peer.zone')
+  assert.match(stdout, /peer.zone +- +the cluster/)
+  assert.match(stderr, /^warning: peer.zone = "west" is not in force.*--domain zone=west\n$/)
 })
 
 test('a mistake in the settings is found before the restart', async () => {
