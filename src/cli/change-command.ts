@@ -41,6 +41,7 @@ export const driveFlag = {
 /** The parsed values of `dryRunFlags` and the global flags. */
 export interface DryRunValues extends ClientValues {
   'dry-run': boolean
+  'allow-short'?: boolean
   rate: string
   json: boolean
 }
@@ -62,7 +63,11 @@ export function parseRate(text: string): number {
  * refused with a more precise error, or is one that needs no plan, such as the removal of a disk
  * while no placement is valid.
  */
-export function tryForecast(api: ApiClient, change: Change): Promise<Forecast | null> {
+export function tryForecast(
+  api: ApiClient,
+  change: Change,
+  allow_short?: boolean,
+): Promise<Forecast | null> {
   const refusals = [
     'usage',
     'bad_request',
@@ -72,10 +77,12 @@ export function tryForecast(api: ApiClient, change: Change): Promise<Forecast | 
     'unsupported',
     'denied',
   ]
-  return api.call('placement.plan', { body: { change, bytes_per_second: null } }).catch(thrown => {
-    if (thrown instanceof ShoalError && refusals.includes(thrown.code)) return null
-    throw thrown
-  })
+  return api
+    .call('placement.plan', { body: { change, allow_short, bytes_per_second: null } })
+    .catch(thrown => {
+      if (thrown instanceof ShoalError && refusals.includes(thrown.code)) return null
+      throw thrown
+    })
 }
 
 /**
@@ -103,7 +110,7 @@ export abstract class ChangeCommand extends ShoalCommand {
    */
   protected async change(
     change: Change,
-    flags: ChangeValues & { 'allow-short'?: boolean },
+    flags: ChangeValues,
     successMessage: string,
     finish?: () => Promise<object>,
     move?: ConfirmedMove,
@@ -112,7 +119,7 @@ export abstract class ChangeCommand extends ShoalCommand {
     const allow_short = flags['allow-short'] ?? false
     const body = { change, allow_short, bytes_per_second: parseRate(flags.rate) }
     const api = this.client(flags)
-    const risks = describeRisks(await tryForecast(api, change))
+    const risks = describeRisks(await tryForecast(api, change, allow_short))
     if (risks.length > 0) await this.confirmDestructive(risks.join('; '), subjectOf(change), flags)
     const plan = await (move?.to ?? api).call('placement.change', {
       body: { ...body, take_exports: move?.volumes },
@@ -143,7 +150,11 @@ export abstract class ChangeCommand extends ShoalCommand {
   }
 
   private forecast(change: Change, flags: DryRunValues): Promise<Forecast> {
-    const body = { change, bytes_per_second: parseRate(flags.rate) }
+    const body = {
+      change,
+      allow_short: flags['allow-short'],
+      bytes_per_second: parseRate(flags.rate),
+    }
     return this.client(flags).call('placement.plan', { body })
   }
 }

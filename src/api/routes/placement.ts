@@ -212,11 +212,12 @@ export const placementRoutes = {
       isReadOnly: true,
       body: Type.Object({
         change: Change,
+        allow_short: Type.Optional(Type.Boolean()),
         bytes_per_second: BytesPerSecond,
       }),
       reply: PlanSchema,
     },
-    async ({ services, caller, body: { change, bytes_per_second } }) => {
+    async ({ services, caller, body: { change, bytes_per_second, allow_short } }) => {
       if (change.type === 'peer_replace') {
         return services.placement.previewOutcome(
           state => withReplacement(state, change.peer, change.successor),
@@ -228,7 +229,7 @@ export const placementRoutes = {
         return services.placement.preview({ ...change, size }, bytes_per_second)
       }
       if (change.type !== 'disk_add_path')
-        return services.placement.preview(change, bytes_per_second)
+        return services.placement.preview(change, bytes_per_second, allow_short)
       requireRole(caller, 'admin', 'inspecting a path')
       requireLocalCaller({ caller, services }, 'adding a disk')
       return services.placement.preview(

@@ -159,7 +159,7 @@ export default class PolicySet extends ChangeCommand {
    */
   async #confirmFewerReplicas(
     change: Change & { policy: string },
-    flags: ConfirmValues & ClientValues & { replicas?: number | undefined },
+    flags: ConfirmValues & ClientValues & { replicas?: number | undefined; 'allow-short': boolean },
   ): Promise<boolean> {
     if (flags.replicas === undefined) return false
     const [api, name] = [this.client(flags), change.policy]
@@ -168,7 +168,7 @@ export default class PolicySet extends ChangeCommand {
     const action =
       `reduce the ${policy.volumes} volumes of policy ${name} ` +
       `from ${policy.copies} to ${flags.replicas} replicas`
-    const risks = describeRisks(await tryForecast(api, change))
+    const risks = describeRisks(await tryForecast(api, change, flags['allow-short']))
     await this.confirmDestructive([action, ...risks].join('; '), name, flags)
     return true
   }

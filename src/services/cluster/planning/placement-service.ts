@@ -1,7 +1,9 @@
 // Previews and commits topology changes, and shows the topology as a tree. Every change is planned
 // before it is proposed, so that an impossible one is refused. The API routes call this service.
+
 import { poll } from '../../../common/clock.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
+import type { Command } from '../../../data/command.ts'
 import { type ClusterState, peerName, type VolumeRecord, width } from '../../../data/state.ts'
 import {
   CAPACITY_DEFAULTS,
@@ -59,15 +61,38 @@ export class PlacementService {
     this.#usage = usage
   }
 
-  /** Returns what `change` would result in, without committing it. */
-  async preview(change: TopologyChange, bytesPerSecond: number | null): Promise<Forecast> {
+  /** Returns what `change` would result in, without committing it. It fails where the change would. */
+  async preview(
+    change: TopologyChange,
+    bytesPerSecond: number | null,
+    mayBeShort = false,
+  ): Promise<Forecast> {
     const state = await this.#cluster.state()
     const after = applyChange(state, change, this.#self)
-    // This refuses what the change itself would refuse.
-    commandsFor(state, change, after)
+    const commands = commandsFor(state, change, after)
     refuseWeakerPolicies(state, after.policies, await this.#cluster.nowMs())
     if (change.type === 'disk_add') await this.#awaitFirstReports(state)
-    return this.#forecast(change, state, after, bytesPerSecond)
+    const plan = await this.#forecast(change, state, after, bytesPerSecond)
+    await this.#refuseUnfit(state, after, { change, commands, plan, mayBeShort })
+    return plan
+  }
+
+  /** Runs the checks of a planned change, which its preview and its commit share. */
+  async #refuseUnfit(
+    before: ClusterState,
+    after: ClusterState,
+    {
+      change,
+      commands,
+      plan,
+      mayBeShort,
+    }: { change: TopologyChange; commands: Command[]; plan: Forecast; mayBeShort: boolean },
+  ): Promise<void> {
+    if (change.type === 'policy_set' && affectsMembers(change.change) && !mayBeShort) {
+      const name = change.change.name ?? change.policy
+      refuseShortPolicy(plan.warnings, name, findPolicy(after, name))
+    }
+    await refuseOversizedSplit(this.#cluster, before, commands)
   }
 
   /**
@@ -137,12 +162,8 @@ export class PlacementService {
           plan = await this.#forecast(change, state, after, bytesPerSecond)
           plannedAt = state.topology_epoch
         }
-        if (change.type === 'policy_set' && affectsMembers(change.change) && !mayBeShort) {
-          const name = change.change.name ?? change.policy
-          refuseShortPolicy(plan.warnings, name, findPolicy(after, name))
-        }
         const commands = commandsFor(state, change, after)
-        await refuseOversizedSplit(this.#cluster, state, commands)
+        await this.#refuseUnfit(state, after, { change, commands, plan, mayBeShort })
         check?.(plan)
         return commands
       })
