@@ -270,6 +270,37 @@ tidy('only src/common reads the clock, sets timers or draws random numbers', () 
   )
 })
 
+tidy('input is decoded, keys are trimmed and programs are found in one place each', () => {
+  const rules: [RegExp, RegExp, string][] = [
+    [/new TextDecoder/, /^src\/(common\/text\/decode|gossip\/|clients\/web\/)/, 'use decodeText'],
+    [
+      /\b(readFile|readFlagFile|(read|load)TextFile)\((?!.*'utf8').*\)\.trim\(/,
+      /^$/,
+      "read it as a 'key'",
+    ],
+    [
+      /\bsbin\b(?!\/nologin)|env\.PATH\}/,
+      /^src\/common\/os\/program-path/,
+      'bin/with-node sets the PATH',
+    ],
+  ]
+  none(
+    rules.flatMap(([pattern, owner, advice]) =>
+      product
+        .filter(({ path, text }) => pattern.test(text) && !owner.test(path))
+        .map(({ path }) => `${path}: ${advice}`),
+    ),
+  )
+  // These modules read the CLI's own files.
+  const own = /^src\/(cli\/(main|manifest-cache|saved-tokens)|commands\/completion)\.ts/
+  none(
+    product
+      .filter(({ path }) => /^src\/(cli|commands)\//.test(path) && !own.test(path))
+      .filter(({ text }) => /\breadFile(Sync)?\(/.test(text))
+      .map(({ path }) => `${path}: use readTextFile, which bounds and decodes its input`),
+  )
+})
+
 tidy('only src/native.ts loads the addon, and only src/gossip imports libp2p', () => {
   none(
     product

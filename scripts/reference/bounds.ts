@@ -1,11 +1,15 @@
 // Lists the bounds that an operator can reach, with the values of the constants that enforce them.
+
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { arrayBounds, mapBounds, stringBounds } from '../../src/api/request-bounds.ts'
+import { uploadSilenceFactor } from '../../src/api/request-input.ts'
 import { shardLimits } from '../../src/common/erasure-code.ts'
 import { inputBytesMax } from '../../src/common/os/bounded-input.ts'
+import { nestingMax } from '../../src/common/parsed-input.ts'
 import { formatSize } from '../../src/common/units.ts'
 import { packageRoot } from '../../src/common/version.ts'
+import { defaultLimits } from '../../src/services/remote-api/listener.ts'
 import { groupVolumesMax } from '../../src/state/schedules/records.ts'
 import { table } from './table.ts'
 
@@ -83,13 +87,18 @@ export function boundsSections(): string[] {
       formatSize(inputBytesMax.document),
     ],
     ['A topology or a plan of `shoal placement plan`', formatSize(inputBytesMax.topology)],
+    ['The nesting of JSON or TOML', `${nestingMax} levels`],
+    [
+      'The time for the body of a request over HTTPS',
+      `${defaultLimits.requestMs / 1000} s for each MiB that its route allows. An upload may last any time, but not pause for ${(uploadSilenceFactor * defaultLimits.requestMs) / 60_000} minutes.`,
+    ],
   ]
   return [
     'Shoal refuses a request that would exceed one of these bounds. The clusters that [have been tested](../operating/limits.md#size) are much smaller.',
     '## Objects',
     table(['item', 'maximum'], objects),
     '## Input',
-    'Text files may be in UTF-8, or in UTF-16 with a byte order mark.',
+    'Text files may be in UTF-8, or in UTF-16 with a byte order mark. Any other encoding is refused.',
     table(['input', 'maximum'], inputs),
   ]
 }

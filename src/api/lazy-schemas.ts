@@ -13,7 +13,7 @@ const leanCompilation = { validateSchema: false, meta: false, code: { optimize: 
 export const customOptions = { coerceTypes: false, removeAdditional: false, discriminator: true }
 
 /** Fastify's validator compiler, with type coercion and property removal disabled. */
-const compileValidator = AjvCompiler()(
+export const compileValidator = AjvCompiler()(
   {},
   { customOptions: { ...customOptions, ...leanCompilation } },
 )

@@ -38,6 +38,14 @@ export function withBounds(schema: object): Schema {
   return Object.assign(bounded, { ...defaultsFor(bounded), ...bounded })
 }
 
+/**
+ * Returns the schema by which a body is validated. A misspelled field must be an error, or its default would
+ * apply unnoticed.
+ */
+export function bodySchemaOf(declared: object): object {
+  return { ...withBounds(declared), additionalProperties: false }
+}
+
 function defaultsFor(schema: Schema): object {
   if (schema.enum !== undefined || schema.const !== undefined) return {}
   if (schema.type === 'string') return stringBounds

@@ -21,7 +21,7 @@ import { refuseSchedulingLabels, refuseSelectingLabels } from './access/scope-le
 import { coerce } from './coerce.ts'
 import { type Endpoint, keyHeader, parseEndpoint, risksHeader, shownHeader } from './endpoints.ts'
 import { RepeatedRequests } from './repeated-requests.ts'
-import { withBounds } from './request-bounds.ts'
+import { bodySchemaOf, withBounds } from './request-bounds.ts'
 import { riskySchema } from './risks.ts'
 import { withChanged, withPages } from './route-forms.ts'
 import type { Services } from './services.ts'
@@ -196,8 +196,7 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
         ...(role === 'public' && { security: [] }),
         ...(route.params ? { params: withBounds(route.params) } : {}),
         ...(route.query ? { querystring: withBounds(route.query) } : {}),
-        // A misspelled field must be an error, or its default would apply unnoticed.
-        ...(route.body ? { body: { ...withBounds(route.body), additionalProperties: false } } : {}),
+        ...(route.body ? { body: bodySchemaOf(route.body) } : {}),
         ...(route.takesFile && fileSchema),
         ...(route.isRisky && riskySchema),
         response: { 200: route.reply ?? { type: 'null' } },

@@ -1,12 +1,12 @@
 // Builds the REST API server of the control process. Besides the typed routes it serves the OpenAPI
 // document, the event stream, health probes, metrics and the web console. All errors are sent as
 // application/problem+json.
+
 import fastify, {
   type FastifyBaseLogger,
   type FastifyError,
   type FastifyInstance,
   type FastifyReply,
-  type FastifySchemaValidationError,
 } from 'fastify'
 import { ShoalError, toProblem, toShoalError } from '../common/errors.ts'
 import { answerUnparsable } from '../common/unparsable-requests.ts'
@@ -21,13 +21,12 @@ import { streamEvents } from './event-stream.ts'
 import { innerClient } from './inner-client.ts'
 import { compileSchemasLazily } from './lazy-schemas.ts'
 import { describeRoutes, openApiDocument } from './openapi/document.ts'
+import { bodyBytesMax, readInput } from './request-input.ts'
+import { describeViolation } from './request-validation.ts'
 import { type RouteTable, register } from './route.ts'
 import type { Services } from './services.ts'
 import { acceptFiles, wrongTypeError } from './uploads.ts'
 
-const bodyBytesMax = 1024 * 1024
-/** The client chooses the name of an unknown field, which the reply and the log repeat. */
-const fieldLengthMax = 255
 const metricsType = 'text/plain; version=0.0.4; charset=utf-8'
 
 /**
@@ -57,6 +56,7 @@ export async function createServer(
     if (routeOptions.config.operation !== undefined) await started
   })
   guardRoutes(app, services)
+  readInput(app)
   forwardRequests(app, services)
   app.setErrorHandler((error: FastifyError, request, reply) => {
     const converted =
@@ -122,22 +122,6 @@ function registerUntypedRoutes(app: FastifyInstance, services: Services): void {
   app.get('/metrics', hidden, async (_request, reply) =>
     reply.type(metricsType).send(await services.metrics()),
   )
-}
-
-/** Describes the first violation. The later ones only list the other alternatives of a union. */
-function describeViolation(violation: FastifySchemaValidationError) {
-  const { instancePath, keyword, params, message } = violation
-  const { additionalProperty: unknown, missingProperty: missing } = params
-  const parts = [...instancePath.split('/').slice(1), unknown ?? missing ?? []].flat()
-  const field = parts.join('.').slice(0, fieldLengthMax) || 'body'
-  if (unknown !== undefined) return { field, fault: 'unknown', message: `unknown field ${field}` }
-  if (missing !== undefined) return { field, fault: 'missing', message: `missing field ${field}` }
-  const isEmpty = keyword === 'minLength' && params.limit === 1
-  return {
-    field,
-    fault: 'value',
-    message: `invalid ${field}: ${isEmpty ? 'must not be empty' : message}`,
-  }
 }
 
 function fromFastify(error: FastifyError, bodyLimit = bodyBytesMax): ShoalError {

@@ -7,6 +7,8 @@ import { ApiClient } from '../api/client.ts'
 import { ShownObjects } from '../api/shown-objects.ts'
 import { ShoalError } from '../common/errors.ts'
 import { checkName } from '../common/names.ts'
+import { notTextError } from '../common/text/decode.ts'
+import { printable } from '../common/text/printable.ts'
 import { type ConfirmValues, confirm, mayPrompt } from './confirm.ts'
 import { type ListOptions, renderJson } from './format/output.ts'
 import { refuseEmptyValues } from './parse/empty-values.ts'
@@ -85,7 +87,7 @@ type Values = Record<string, unknown>
 
 /** A command that prints results to stdout and notes for the operator to stderr. */
 export abstract class PrintingCommand extends Command {
-  /** Parses the command line, and refuses empty values. */
+  /** Parses the command line, and refuses empty and garbled values. */
   protected override async parse<F extends Values, B extends Values, A extends Values>(
     options?: Interfaces.Input<F, B, A>,
   ): Promise<Interfaces.ParserOutput<F, B, A>> {
@@ -93,6 +95,9 @@ export abstract class PrintingCommand extends Command {
     for (const arg of Object.values(this.ctor.args ?? {})) arg.ignoreStdin = true
     const parsed = await super.parse(options)
     refuseEmptyValues(this.ctor, parsed)
+    // Node has put this in the place of each byte that it could not decode.
+    if (this.argv.some(word => word.includes('\ufffd')))
+      throw notTextError('the command line', 'use a locale with UTF-8, such as C.UTF-8')
     return parsed
   }
 
@@ -104,12 +109,16 @@ export abstract class PrintingCommand extends Command {
   /** Prints a result to stdout: `value` as JSON if `isJson`, otherwise `text()`. */
   protected print(isJson: boolean, value: unknown, text: () => string): void {
     const shown = isJson ? renderJson(value) : text()
-    if (shown !== '') process.stdout.write(`${shown}\n`)
+    if (shown !== '') process.stdout.write(`${printable(shown)}\n`)
+  }
+
+  override log(text = ''): void {
+    process.stdout.write(`${printable(text)}\n`)
   }
 
   /** Prints a line to stderr, where it does not disturb scripts that parse the result. */
   protected note(text: string): void {
-    process.stderr.write(`${text}\n`)
+    process.stderr.write(`${printable(text)}\n`)
   }
 }
 

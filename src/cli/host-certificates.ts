@@ -41,7 +41,7 @@ export function hasCertificates(fingerprints: string[], flags: CertificateValues
 }
 
 function readCertificate(path: string): X509Certificate {
-  return attempt(`read ${path}`, () => new X509Certificate(readFileBytes(path, 'small')))
+  return attempt(`read ${path}`, () => new X509Certificate(readFileBytes(path, 'key')))
 }
 
 /**

@@ -4,6 +4,7 @@
 import { renameSync, writeFileSync } from 'node:fs'
 import { ShoalError } from '../common/errors.ts'
 import { readTextFile } from '../common/os/bounded-input.ts'
+import { checkParsed } from '../common/parsed-input.ts'
 
 /**
  * Reads and parses a JSON file.
@@ -11,7 +12,10 @@ import { readTextFile } from '../common/os/bounded-input.ts'
  *   if it cannot be read.
  */
 export function readJsonFile(path: string): unknown {
-  const text = read(path)
+  return checkParsed(parse(read(path), path), path)
+}
+
+function parse(text: string, path: string): unknown {
   try {
     return JSON.parse(text)
   } catch (thrown) {

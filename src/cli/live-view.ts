@@ -6,6 +6,7 @@ import { sleep, systemClock } from '../common/clock.ts'
 import { parseDuration } from '../common/duration.ts'
 import { describe, ShoalError, toShoalError } from '../common/errors.ts'
 import { exitCode } from '../common/exit-code.ts'
+import { printable } from '../common/text/printable.ts'
 import { schemaVersion } from './format/output.ts'
 import { endWithOutput } from './output-errors.ts'
 
@@ -87,7 +88,7 @@ function appendingOutput<T extends object>(source: LiveSource<T>, isJson: boolea
         ? JSON.stringify({ schema_version: schemaVersion, ...report })
         : `${separator}${source.render(report)}`
       separator = '\n'
-      process.stdout.write(`${text}\n`)
+      process.stdout.write(`${printable(text)}\n`)
     },
     fail: message => process.stderr.write(`${message}\n`),
   }
@@ -147,7 +148,7 @@ class Screen<T extends object> implements Output<T> {
     const wrap = (text: string) => text.split('\n').flatMap(line => line.match(pieces) ?? [''])
     const time = new Date(systemClock.nowMs()).toTimeString().slice(0, 8)
     const footer = wrap([time, this.#source.keyHelp?.() ?? [], 'q quit'].flat().join('  '))
-    const body = wrap(this.#body())
+    const body = wrap(printable(this.#body()))
     const room = Math.max(1, rows - footer.length - 1)
     const cut = body.length > room ? `(${body.length - room} more lines)` : ''
     const lines = [...body.slice(0, room), cut, ...footer]

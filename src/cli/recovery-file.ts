@@ -83,7 +83,7 @@ export async function readRecoveryFile(path: string): Promise<string> {
         next: `chmod 600 ${shellQuote(path)}; if they may have read it, afterwards: shoal key rotate --recovery-file FILE`,
       })
     }
-    return await readTextStream(file.createReadStream(), path, 'small').catch(fail)
+    return await readTextStream(file.createReadStream(), path, 'key').catch(fail)
   } finally {
     await file.close()
   }

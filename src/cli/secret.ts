@@ -6,13 +6,14 @@ import { Writable } from 'node:stream'
 import { readLines } from '../common/os/bounded-input.ts'
 
 /**
- * Returns the first line of stdin, trimmed, or an empty string if there is none. On a terminal it
- * prints `prompt` and hides the input.
+ * Returns the first line of stdin that is not blank, trimmed, or an empty string if there is none. On a
+ * terminal it prints `prompt` and hides the input.
  */
 export async function readSecret(prompt: string): Promise<string> {
   const { stdin, stderr } = process
   if (!stdin.isTTY) {
-    for await (const line of readLines(stdin, 'standard input')) return line.trim()
+    for await (const line of readLines(stdin, 'standard input'))
+      if (line.trim() !== '') return line.trim()
     return ''
   }
   // In terminal mode readline does the echoing, so discarding its output hides the input.

@@ -57,7 +57,7 @@ function followFile(flag: string, path: string, parse: (text: string) => string)
   let value = parse(readFlagFile(flag, path))
   return () => {
     try {
-      if (statSync(path).isFile()) value = parse(readTextFile(path, 'small')) || value
+      if (statSync(path).isFile()) value = parse(readTextFile(path, 'key')) || value
       return value
     } catch {
       return value
@@ -95,13 +95,14 @@ export function serverUrl(server: string): string {
 }
 
 /**
- * Returns the text of the file that a command-line flag names.
+ * Returns the key, the token or the certificates in the file that a command-line flag names.
  * @throws ShoalError `usage`, which names the flag.
  */
 export function readFlagFile(flag: string, path: string): string {
   try {
-    return readTextFile(path, 'small')
+    return readTextFile(path, 'key')
   } catch (thrown) {
+    if (thrown instanceof ShoalError) throw thrown
     throw new ShoalError('usage', `cannot read the file of ${flag}`, {
       why: (thrown as Error).message,
     })

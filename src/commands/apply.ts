@@ -146,6 +146,7 @@ function read(path: string): string {
   try {
     return readTextFile(path, 'document')
   } catch (thrown) {
+    if (thrown instanceof ShoalError) throw thrown
     throw new ShoalError('usage', `cannot read ${path}`, {
       why: (thrown as Error).message,
       next: 'check the path',

@@ -20,7 +20,10 @@ export function newAgeIdentity(): string {
 
 /** Returns the key in hex, or null unless `text` has exactly one valid identity. It may also have comments. */
 export function decodeAgeIdentity(text: string): string | null {
-  const found = text.match(/^AGE-SECRET-KEY-1[0-9A-Z]{58}(?=\r?$)/gm) ?? []
+  const found = text
+    .split('\n')
+    .map(line => line.trim())
+    .filter(line => /^AGE-SECRET-KEY-1[0-9A-Z]{58}$/.test(line))
   const digits = [...(found[0] ?? '').toLowerCase().slice(prefix.length + 1)].map(one =>
     alphabet.indexOf(one),
   )

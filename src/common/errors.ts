@@ -1,7 +1,9 @@
 // The error type of the control plane and its representation in the API. Every error has a stable
 // code, which determines the exit code and HTTP status, and a message. It may also have a cause
 // (`why`) and a suggested action (`next`).
+
 import { type ExitCode, exitCode } from './exit-code.ts'
+import { printable } from './text/printable.ts'
 
 interface Kind {
   exit: ExitCode
@@ -64,6 +66,23 @@ export interface Problem {
   data: Record<string, unknown> | null
 }
 
+/** Errors repeat the input that they refuse, which may be of any length. These bound a text, and one word. */
+const textLengthMax = 8_192
+const wordLengthMax = 512
+
+function cutMiddle(text: string, lengthMax: number): string {
+  if (text.length <= lengthMax) return text
+  return `${text.slice(0, lengthMax / 2)}...${text.slice(3 - lengthMax / 2)}`.toWellFormed()
+}
+
+function abridge(text: string): string {
+  if (text.length <= wordLengthMax) return text
+  return cutMiddle(
+    text.replace(/\S+/g, word => cutMiddle(word, wordLengthMax)),
+    textLengthMax,
+  )
+}
+
 /** An error that is meant to be shown to the operator. */
 export class ShoalError extends Error {
   readonly code: ErrorCode
@@ -72,11 +91,11 @@ export class ShoalError extends Error {
   readonly data: Record<string, unknown> | null
 
   constructor(code: ErrorCode, message: string, parts: ErrorParts = {}) {
-    super(message)
+    super(abridge(message))
     this.name = 'ShoalError'
     this.code = code
-    this.why = parts.why ?? null
-    this.next = parts.next ?? null
+    this.why = parts.why ? abridge(parts.why) : (parts.why ?? null)
+    this.next = parts.next ? cutMiddle(parts.next, textLengthMax) : (parts.next ?? null)
     this.data = parts.data ?? null
   }
 
@@ -163,5 +182,5 @@ export function describe(error: ShoalError): string {
   const lines = [`error: ${error.message}`]
   if (error.why) lines.push(`why:   ${error.why}`)
   if (error.next) lines.push(`next:  ${error.next}`)
-  return lines.join('\n')
+  return printable(lines.join('\n'))
 }

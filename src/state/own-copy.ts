@@ -7,11 +7,11 @@ import type { ClusterPort } from '../data/cluster-port.ts'
  * @throws ShoalError `unavailable` if none of them is sealed for this peer.
  */
 export async function openOwnCopy(
-  cluster: ClusterPort,
+  data: ClusterPort['data'],
   copies: readonly { sealed: string }[],
 ): Promise<string> {
   const sealed = copies.map(one => one.sealed)
-  const { secrets } = await cluster.data.request('secret.open', { sealed })
+  const { secrets } = await data.request('secret.open', { sealed })
   const secret = secrets.find(Boolean)
   if (secret) return secret
   throw new ShoalError('unavailable', 'no peer that is up can read the stored secret', {

@@ -42,7 +42,7 @@ async function download(api: ApiClient, url: string, options: Options) {
     proxy: proxyFor(url),
     temp_dir: TMPDIR ? resolve(TMPDIR) : undefined,
   }
-  const ca = CURL_CA_BUNDLE ? readTextFile(CURL_CA_BUNDLE, 'small') : undefined
+  const ca = CURL_CA_BUNDLE ? readTextFile(CURL_CA_BUNDLE, 'key') : undefined
   return api.call('import.download', { body: { ...options, ...local, url, ca } })
 }
 

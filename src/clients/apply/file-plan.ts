@@ -1,4 +1,5 @@
 // What the daemon's service for cluster files uses of this folder: the dump, and the plan for a request.
+
 import type { Api } from '../../api/client.ts'
 import type { Contract, Reply } from '../../api/contract.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -13,6 +14,7 @@ import {
   Planner,
   readInventory,
 } from './plan.ts'
+import { type BodyCheck, Rehearsal } from './rehearsal.ts'
 
 type Request = Contract['cluster_file.plan']['body']
 type Plan = Reply<'cluster_file.plan'>
@@ -27,11 +29,17 @@ export async function dumpFile(api: Api, format: 'toml' | 'json'): Promise<strin
 }
 
 /**
- * Compares a file with the cluster. `describe` returns the plan as the API shows it. With `needsForecast`,
- * that fails if the changes cannot be placed.
+ * Compares a file with the cluster. `describe` returns the plan as the API shows it. It fails if the
+ * cluster would refuse a change, and with `needsForecast` also if the changes cannot be placed.
  * @throws ShoalError for the first entry that is wrong, or cannot be made to match.
  */
-export async function planFile(api: Api, request: Request, isSecretNew: Access['isSecretNew']) {
+export async function planFile(
+  client: Api,
+  request: Request,
+  { isSecretNew, checkBody }: Pick<Access, 'isSecretNew'> & { checkBody: BodyCheck },
+) {
+  const rehearsal = new Rehearsal(client, checkBody)
+  const { api } = rehearsal
   const { file, files = {}, credentials, prune = [] } = request
   const wanted = parseFile(file)
   const unknown = prune.find(one => !kinds.some(kind => kind.section === one && !isSingle(kind)))
@@ -39,7 +47,7 @@ export async function planFile(api: Api, request: Request, isSecretNew: Access['
     throw new ShoalError('usage', `there is no section ${unknown} to prune`)
   const current = await readInventory(api, neededSections(wanted, prune))
   const readFile = (path: string): string => {
-    if (Object.hasOwn(files, path)) return files[path]!
+    if (Object.hasOwn(files, path)) return files[path]!.trim()
     throw new ShoalError('usage', `cannot read ${path}`, {
       next: 'check the path; a request must have the content in its field "files"',
     })
@@ -52,6 +60,7 @@ export async function planFile(api: Api, request: Request, isSecretNew: Access['
   })
   const changes = await planner.plan()
   const describe = async ({ needsForecast }: { needsForecast: boolean }): Promise<Plan> => {
+    for (const change of changes) await checkChange(change, rehearsal)
     const forecast = await forecastOf(api, changes, request).catch(thrown => {
       if (needsForecast || !forecastRefusals.includes(thrown.code)) throw thrown
       return undefined
@@ -74,6 +83,21 @@ export async function makeChange(change: Change, signal: AbortSignal): Promise<v
   await change.run(signal).catch(thrown => {
     throw located(titleOf(change.kind, change.name), thrown)
   })
+}
+
+/**
+ * Runs those checks of a change that do not depend on the earlier ones.
+ * @throws ShoalError that names its entry.
+ */
+async function checkChange(change: Change, rehearsal: Rehearsal): Promise<void> {
+  try {
+    await rehearsal.rehearse(change.run)
+    await change.check?.()
+  } catch (thrown) {
+    // A caller may compare a file with the cluster although it could not apply it.
+    if (thrown instanceof ShoalError && thrown.code === 'denied') return
+    throw located(titleOf(change.kind, change.name), thrown)
+  }
 }
 
 /** A forecast covers the whole cluster, so it needs an operator or an admin without a prefix. */

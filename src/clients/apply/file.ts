@@ -1,7 +1,9 @@
 // Parses and formats cluster files (docs/operating/automation.md), which are TOML or JSON. Unknown keys
 // are rejected, so that a misspelled setting is never silently ignored.
+
 import { parse, stringify, TomlError } from 'smol-toml'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
+import { checkParsed } from '../../common/parsed-input.ts'
 import { nearest } from '../../common/text/nearest.ts'
 import { expected, isTable, type Table } from './fields.ts'
 import { isSingle, type Kind } from './kind.ts'
@@ -32,7 +34,7 @@ export function located(place: string, thrown: unknown): ShoalError {
  */
 export function parseFile(text: string): Inventory {
   // A dump in JSON has the version of the CLI's output.
-  const { schema_version: _, ...document } = parseDocument(text)
+  const { schema_version: _, ...document } = checkParsed(parseDocument(text), 'the file')
   const sections = kinds.map(kind => kind.section)
   refuseUnknown(document, sections, 'section')
   return new Map(

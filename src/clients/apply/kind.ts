@@ -41,7 +41,10 @@ export interface Step {
  */
 export interface Context {
   api: Api
-  /** Reads a file that the cluster file names. @throws ShoalError `usage`. */
+  /**
+   * Reads a file of secrets that the cluster file names, without the white space around them.
+   * @throws ShoalError `usage`.
+   */
   readFile: (path: string) => string
   /** The text of a credentials file, for the buckets whose entries name none. */
   credentials?: string | undefined
@@ -88,6 +91,8 @@ export interface Kind<F extends Fields = Fields, Id extends keyof F = keyof F> {
   ): { entry: Entry<F, Id>; note: string } | undefined
   /** Returns whether the write-only keys differ, for a kind that can find out. */
   hasHiddenChange?(wanted: Entry<F, Id>, current: Entry<F, Id>, context: Context): Promise<boolean>
+  /** Checks a new or changed object against the others, as they will be after the plan has run. */
+  verify?(object: Entry<F, Id>, context: Context): void
   create(wanted: Entry<F, Id>, context: Context): Step | Promise<Step>
   /**
    * Returns the step that changes an existing object to match the file. `changes` holds the keys

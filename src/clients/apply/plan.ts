@@ -97,7 +97,7 @@ export class Planner {
         const update = await this.#update(kind, name, entry).catch(thrown => {
           throw located(titleOf(kind.section, name), thrown)
         })
-        if (update) updates.push(update)
+        if (update) updates.push(this.#withPeerCheck(update, entry))
       }
     }
     const pruned = kinds.filter(kind => this.#pruned.includes(kind.section)).reverse()
@@ -130,7 +130,7 @@ export class Planner {
     const given = secrets.filter(key => entry[key] !== undefined)
     if (given.length === 0 || !this.#isSecretNew) return undefined
     const contentOf = (key: string) =>
-      key.endsWith('_file') ? this.#context.readFile(String(entry[key])).trim() : entry[key]
+      key.endsWith('_file') ? this.#context.readFile(String(entry[key])) : entry[key]
     return JSON.stringify(given.map(key => [key, contentOf(key)]))
   }
 
@@ -160,8 +160,10 @@ export class Planner {
     const secret = this.#secretOf(kind, entry)
     const subject = { kind: kind.section, name, secret }
     if (!current) {
+      const step = await kind.create(entry, context)
+      kind.verify?.(entry, context)
       const to = pick(formatEntry(kind, entry), key => !kind.id.includes(key))
-      return { action: 'create', ...subject, from: {}, to, ...(await kind.create(entry, context)) }
+      return { action: 'create', ...subject, from: {}, to, ...step }
     }
     const wanted = { ...entry, ...kind.adjust?.(entry, current) }
     const isWriteOnly = (key: string) => kind.fields[key]!.isWriteOnly === true
@@ -183,6 +185,7 @@ export class Planner {
         next: kind.fixed![fixed]!,
       })
     }
+    kind.verify?.({ ...current, ...pick(wanted, differs) }, context)
     const changes = pick(wanted, key => differs(key) || isWriteOnly(key))
     return {
       action: 'change',
@@ -191,6 +194,16 @@ export class Planner {
       to,
       ...(await kind.change(current, changes, context, wanted, isSecretNew)),
     }
+  }
+
+  /** Adds to the `check` of a change that the peers which its entry names exist. */
+  #withPeerCheck(change: Change, entry: Table): Change {
+    const check = async (): Promise<void> => {
+      for (const name of [entry.peer ?? entry.peers ?? []].flat())
+        await this.#context.api.call('peer.show', { params: { name: `${name}` } })
+      await change.check?.()
+    }
+    return { ...change, check }
   }
 
   /** Returns the objects that the file omits, with their names. */

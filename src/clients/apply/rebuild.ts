@@ -250,8 +250,7 @@ export class Rebuild {
     try {
       const changes = await new Planner({ wanted, current: this.#current }, [], access).plan()
       const usual = async () => {
-        for (const change of changes)
-          await (this.#isDryRun ? this.#check(change, entry) : change.run())
+        for (const change of changes) await (this.#isDryRun ? this.#check(change) : change.run())
       }
       const creator = this.#isDryRun ? undefined : this.#creators[kind.section]
       await (creator ? creator(entry, usual) : usual())
@@ -262,10 +261,8 @@ export class Rebuild {
     return { state: this.#isDryRun ? 'planned' : 'created', why: null }
   }
 
-  /** Fails where the change would. The peers of the new cluster need not have the names of the lost ones. */
-  async #check({ action, check, placement }: Change, entry: Table): Promise<void> {
-    const peers = action === 'create' ? [entry.peer ?? entry.peers ?? []].flat() : []
-    for (const name of peers) await this.#api.call('peer.show', { params: { name: `${name}` } })
+  /** Fails where the change would. */
+  async #check({ check, placement }: Change): Promise<void> {
     await check?.()
     if (placement?.type === 'policy_create') this.plannedPolicies.push(placement)
   }

@@ -41,9 +41,7 @@ export default class EventWatch extends ShoalCommand {
       if (severities.indexOf(event.severity) < minSeverity) continue
       const time = new Date(time_ms).toISOString()
       const cells = [time, event.severity.padEnd(5), event.subject, event.message]
-      process.stdout.write(
-        `${flags.json ? JSON.stringify({ ...event, time }) : cells.join('  ')}\n`,
-      )
+      this.log(flags.json ? JSON.stringify({ ...event, time }) : cells.join('  '))
     }
   }
 

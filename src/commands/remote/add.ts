@@ -61,7 +61,7 @@ export default class RemoteAdd extends ShoalCommand {
     const body: Body<'remote.add'> = {
       name: args.name,
       urls: flags.url.map(serverUrl),
-      token: readFlagFile('--remote-token-file', tokenFile).trim(),
+      token: readFlagFile('--remote-token-file', tokenFile),
       ca: caFile === undefined ? null : readFlagFile('--remote-ca-file', caFile),
       replace: flags.replace,
     }

@@ -1,13 +1,17 @@
 // Reads the texts that a user or another program passes in: files that a flag or a setting names, and
 // standard input. Each has a bound, so that a disk image or /dev/zero in the wrong place is refused instead
 // of filling the memory. The bytes are counted as they arrive, because a pipe or a device has no size.
+
 import { closeSync, createReadStream, openSync, readSync } from 'node:fs'
 import { ShoalError } from '../errors.ts'
+import { decodeText, StrictDecoder } from '../text/decode.ts'
 import { formatSize } from '../units.ts'
 
 /** The bounds of each kind of input, in bytes. docs/reference/bounds.md lists them. */
 export const inputBytesMax = {
-  /** A key, a token, a password, a file of certificates or of settings. */
+  /** A key, a token, a password or certificates. The white space around their text is dropped. */
+  key: 2 ** 20,
+  /** A file of settings, or a line of text. */
   small: 2 ** 20,
   /** A cluster file, or the XML that describes a machine. */
   document: 16 * 2 ** 20,
@@ -39,9 +43,9 @@ export function readFileBytes(path: string, kind: InputKind): Buffer {
   }
 }
 
-/** Returns the text of a file. @throws as `readFileBytes`. */
+/** Returns the text of a file. @throws as `readFileBytes` and `decodeText`. */
 export function readTextFile(path: string, kind: InputKind): string {
-  return decode(readFileBytes(path, kind))
+  return textOf(readFileBytes(path, kind), path, kind)
 }
 
 /** Like `readTextFile`, for a daemon, which a file system that hangs must not block. */
@@ -63,7 +67,7 @@ export async function readTextStream(
   title: string,
   kind: InputKind,
 ): Promise<string> {
-  return decode(await readStreamBytes(stream, title, kind))
+  return textOf(await readStreamBytes(stream, title, kind), title, kind)
 }
 
 /** Returns the bytes of a stream. @throws as `readTextStream`. */
@@ -85,15 +89,15 @@ export async function* readLines(
   stream: AsyncIterable<Buffer>,
   title: string,
 ): AsyncGenerator<string> {
-  let decoder: ReturnType<typeof decoderFor> | undefined
+  const decoder = new StrictDecoder(title)
   let rest = ''
   for await (const part of stream) {
-    decoder ??= decoderFor(part)
-    const lines = (rest + decoder.decode(part, { stream: true })).split(/\r?\n/)
+    const lines = (rest + decoder.decode(part, { isLast: false })).split(/\r?\n/)
     rest = lines.pop()!
     yield* lines
     if (rest.length > inputBytesMax.small) throw tooLargeError(`a line of ${title}`, 'small')
   }
+  rest += decoder.decode(Buffer.alloc(0), { isLast: true })
   if (rest !== '') yield rest
 }
 
@@ -125,15 +129,7 @@ function tooLargeError(title: string, kind: InputKind): ShoalError {
   return new ShoalError('bad_request', message, { next: 'check that it is the right file' })
 }
 
-function decode(bytes: Buffer): string {
-  return decoderFor(bytes).decode(bytes)
-}
-
-/**
- * Returns the decoder for a text that begins with `start`. It drops a byte order mark, with which Windows
- * saves UTF-16. The first byte of that mark never occurs in UTF-8.
- */
-function decoderFor(start: Buffer): InstanceType<typeof TextDecoder> {
-  const encodings: Record<string, string> = { ff: 'utf-16le', fe: 'utf-16be' }
-  return new TextDecoder(encodings[start.toString('hex', 0, 1)] ?? 'utf-8')
+function textOf(bytes: Buffer, title: string, kind: InputKind): string {
+  const text = decodeText(bytes, title)
+  return kind === 'key' ? text.trim() : text
 }

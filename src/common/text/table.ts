@@ -1,6 +1,8 @@
 // Renders the tables of list commands. Headers are upper case, columns are two spaces apart, and
 // there are no borders, so that awk can parse the output.
 
+import { printable } from './printable.ts'
+
 /** One column of a table whose rows have type `T`. */
 export interface Column<T> {
   header: string
@@ -46,5 +48,5 @@ export function renderTable<T>(
  */
 function sanitizeCell(text: string): string {
   // biome-ignore lint/suspicious/noControlCharactersInRegex: the pattern removes them
-  return text.replace(/[\x00-\x1f\x7f]/g, '?') || '-'
+  return printable(text.replace(/[\x00-\x1f\x7f]/g, '?')) || '-'
 }

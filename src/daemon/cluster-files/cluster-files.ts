@@ -1,6 +1,9 @@
 // Dumps and plans cluster files, and applies one as a task (docs/internals/commands.md). It reads and changes
 // the cluster only through the API, as the caller that has sent the file.
+
 import type { Api } from '../../api/client.ts'
+import { routes } from '../../api/contract.ts'
+import { validateBody } from '../../api/request-validation.ts'
 import type { ClusterFiles, FilePlan, FileRequest } from '../../api/routes/cluster-file.ts'
 import type { Change } from '../../clients/apply/plan.ts'
 import { isOutage, ShoalError, toShoalError } from '../../common/errors.ts'
@@ -120,7 +123,7 @@ export class ClusterFileService implements ClusterFiles {
     // Anyone else could find a secret by trying.
     const isSecretNew =
       caller.role === 'admin' ? this.#applied.isNew.bind(this.#applied) : undefined
-    return (await loadPlanning()).planFile(api, request, isSecretNew)
+    return (await loadPlanning()).planFile(api, request, { isSecretNew, checkBody })
   }
 
   /** Plans again, so that an attempt continues where the one before has stopped. */
@@ -167,6 +170,11 @@ export class ClusterFileService implements ClusterFiles {
     }
     await cluster.change(state => [...fileDeletion(state, task.id), ...task.complete(state)])
   }
+}
+
+function checkBody(name: keyof typeof routes, body: unknown): void {
+  const { body: schema } = routes[name]
+  if (schema) validateBody(schema, body)
 }
 
 /** Says what a task that has stopped has changed. Its `unfinished` change may have been made in part. */

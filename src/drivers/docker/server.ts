@@ -1,9 +1,11 @@
 // The HTTP side of Docker's volume plugin protocol, which Podman also speaks
 // (https://docs.docker.com/engine/extend/plugins_volume/). Every request is a POST with a JSON
 // body. `Control` listens with this server on `docker.socket`.
+
 import fastify, { type FastifyInstance } from 'fastify'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
+import { checkParsed } from '../../common/parsed-input.ts'
 import { formatSize } from '../../common/units.ts'
 import { stoppedText } from '../../filesystems/stopped.ts'
 import type { VolumeDriver } from './driver.ts'
@@ -91,7 +93,7 @@ function describeError({ message, why, next, data }: ShoalError): string {
 /** Parses the body of a plugin request. Any field, and the body itself, may be absent or null. */
 function parseRequest(body: string | undefined): PluginRequest {
   try {
-    const { Name, ID, Opts } = JSON.parse(body?.trim() || 'null') ?? {}
+    const { Name, ID, Opts } = checkParsed(JSON.parse(body?.trim() || 'null'), 'the request') ?? {}
     const request = { name: Name ?? '', id: ID ?? '', options: { ...Opts } }
     const texts = [request.name, request.id, ...Object.values(request.options)]
     if (texts.every(one => typeof one === 'string')) return request

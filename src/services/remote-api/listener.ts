@@ -1,10 +1,13 @@
 // The TLS listener of the remote API. It owns the listening socket, and bounds what clients can
 // hold before they authenticate, so that they cannot exhaust the daemon's memory or descriptors.
+
 import { once } from 'node:events'
 import type { RequestListener } from 'node:http'
 import { createServer, type Server } from 'node:https'
 import type { Socket } from 'node:net'
 import { createSecureContext, type SecureContext } from 'node:tls'
+import { BodyDeadline } from '../../common/body-deadline.ts'
+import { systemClock } from '../../common/clock.ts'
 import type { HostPort } from '../../common/host-port.ts'
 import { answerUnparsable } from '../../common/unparsable-requests.ts'
 
@@ -29,10 +32,15 @@ export const defaultLimits = {
   connectionsPerAddress: 64,
   /** Time for the TLS handshake, and again for the headers of a request. */
   headersMs: 10_000,
-  /** Time for a whole request to arrive. */
+  /** Time for the body of a request to arrive, unless its route allows more. */
   requestMs: 30_000,
   /** Time without traffic on a connection. It does not apply while an authorized request runs. */
   idleMs: 60_000,
+  /**
+   * Time between two requests. It exceeds the 60 s of common proxies, which would otherwise send a request
+   * on a connection that is just being closed.
+   */
+  keepAliveMs: 75_000,
 }
 
 /** Serves HTTPS on one address. */
@@ -47,14 +55,18 @@ export class TlsListener {
       {
         handshakeTimeout: limits.headersMs,
         headersTimeout: limits.headersMs,
-        requestTimeout: limits.requestMs,
+        requestTimeout: 0,
+        keepAliveTimeout: limits.keepAliveMs,
         connectionsCheckingInterval: limits.headersMs,
         keepAlive: true,
         keepAliveInitialDelay: limits.idleMs,
         SNICallback: (name, done) =>
           done(null, name === peerServerName ? this.#peerContext : undefined),
       },
-      handler,
+      (request, response) => {
+        BodyDeadline.start(request, systemClock, limits.requestMs)
+        handler(request, response)
+      },
     )
     this.#server.maxConnections = limits.connections
     this.#server.timeout = limits.idleMs

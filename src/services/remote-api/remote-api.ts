@@ -217,8 +217,8 @@ async function readOwn(certFile: string | null, keyFile: string | null): Promise
   try {
     if (certFile === null || keyFile === null) throw new Error('only one of its two files is set')
     const own = {
-      cert: await loadTextFile(certFile, 'small'),
-      key: await loadTextFile(keyFile, 'small'),
+      cert: await loadTextFile(certFile, 'key'),
+      key: await loadTextFile(keyFile, 'key'),
     }
     if (own.cert === '' || own.key === '') throw new Error('one of its files is empty')
     // This fails unless the key belongs to the certificate.

@@ -4,6 +4,7 @@
 import { poll } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { parseHostPort } from '../../common/host-port.ts'
+import { requireCertificate } from '../../common/host-rules.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { writeCommands } from '../../data/documents.ts'
 import type { GatewayStatus } from '../../data/protocol.ts'
@@ -18,7 +19,6 @@ import { markTlsExports, refuseIfAwaited } from '../../state/exports/awaited-add
 import {
   exportedName,
   exportedRecord,
-  isFingerprint,
   type TlsExport,
   tlsExports,
   writersOnSeveralPaths,
@@ -27,7 +27,7 @@ import { isTransferExport } from '../../state/exports/transfer-exports.ts'
 import { workloadsOf, workloadWrite } from '../../state/exports/workloads.ts'
 import { volumeWithId } from '../../state/lookups.ts'
 import type { Exports } from './exports.ts'
-import { findHost } from './iscsi/hosts.ts'
+import { findHost, identityOf } from './iscsi/hosts.ts'
 import { nbdWriters } from './iscsi/logins.ts'
 import { parseListenAddress } from './iscsi/portals.ts'
 import { accessOf } from './iscsi/targets.ts'
@@ -248,11 +248,8 @@ function notExported(name: string, protocol: string): ShoalError {
 /** Resolves the hosts of an export. @throws ShoalError `conflict` if one has no certificate. */
 export function certifiedAccess(state: ClusterState, grants: Grants): HostAccess[] {
   const access = [...new Map(accessOf(state, grants).map(one => [one.host, one])).values()]
-  const plain = access.find(({ host }) => !findHost(state, host).initiators.some(isFingerprint))
-  if (!plain) return access
-  throw new ShoalError('conflict', `host ${plain.host} has no certificate`, {
-    next: `shoal host set ${plain.host} --tls-dir DIR`,
-  })
+  for (const { host } of access) requireCertificate(identityOf(findHost(state, host)))
+  return access
 }
 
 function requireSame(

@@ -227,6 +227,16 @@ cli('a command whose output is closed finishes its work, and keeps its status', 
   assert.is(await unheard('status', '--watch'), 0)
 })
 
+cli('stored text cannot control the terminal, and long input is not repeated', async context => {
+  const labels = { note: 'a\u202eb' }
+  const body = { name: 'bidi', size: 2 ** 20, policy: null, block_size: 512, labels } as const
+  await context.fixture.api.call('volume.create', { body })
+  assert.match((await shoal(context.fixture, 'volume', 'show', 'bidi')).stdout, 'note=a\\u202eb')
+  await context.fixture.api.call('volume.delete', { params: body, query: { purge: true } })
+  const long = await shoal(context.fixture, 'volume', 'create', 'v', '--size', 'x'.repeat(99_999))
+  assert.ok(long.code === exitCode.usage && long.stderr.length < 1_000, long.stderr)
+})
+
 cli('an omitted argument is not taken from standard input', async ({ fixture }) => {
   const args = ['share', 'user', 'set', 'files', '--server', fixture.api.socketPath]
   const { stderr } = await runShoal(args, { input: 'password\n' })

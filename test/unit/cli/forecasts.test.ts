@@ -61,6 +61,41 @@ test('a new policy provides what its dry run has shown', async () => {
   assert.equal(effects[1]!.before, planned.effects[1]!.after)
 })
 
+test('a preview refuses a policy that lacks peers, as its change does', async () => {
+  const set = 'policy set default --replicas 4'
+  const [previewed, changed] = [await shoal(`${set} --dry-run`), await shoal(set)]
+  assert.equal([previewed.code, previewed.stderr], [changed.code, changed.stderr])
+  assert.is.not(changed.code, 0)
+  assert.is((await shoal(`${set} --dry-run --allow-short`)).code, 0)
+})
+
+test('the dry run of a file fails if one of its steps would', async () => {
+  const iqn = 'iqn.2004-10.com.example:h'
+  const common = `volume = [{ name = "v", size = "1GiB" }]
+    host = [{ name = "h", initiators = ["${iqn}"], chap = "none" }]`
+  const refusals = {
+    'nbd_export = [{ volume = "v", peer = "p1", listen = "127.0.0.1", hosts = ["h"] }]':
+      'host h has no certificate',
+    'nbd_export = [{ volume = "v", peer = "p9" }]': 'peer p9 does not exist',
+    'nvme_export = [{ volume = "v", hosts = ["h"] }]': 'host h has no NVMe qualified name',
+    'nvme_export = [{ volume = "v", port = 80 }]': 'invalid port',
+    'iscsi_export = [{ volume = "v", peers = ["p2"] }]': 'p2 has no iSCSI portal',
+    'iscsi_export = [{ volume = "v", hosts = ["h"], read_only_hosts = ["h"] }]': 'named both',
+    'policy = [{ name = "four", replicas = 4 }]': 'policy four: ',
+    'policy = [{ name = "default", replicas = 4 }]': 'policy default: ',
+  }
+  const proposed = fixture.data.proposals.length
+  for (const [entry, message] of Object.entries(refusals)) {
+    const body = { file: `${common}\n${entry}` }
+    assert.match(
+      String(await fixture.api.call('cluster_file.plan', { body }).catch(String)),
+      message,
+    )
+  }
+  await fixture.api.call('cluster_file.plan', { body: { file: common } })
+  assert.is(fixture.data.proposals.length, proposed)
+})
+
 test('the dry run of a deletion refuses what the deletion refuses', async () => {
   assert.match((await shoal('policy delete default --dry-run')).stderr, 'in use by volumes')
   const { effects }: Forecast = JSON.parse((await shoal('policy delete hybrid -n --json')).stdout)

@@ -44,7 +44,7 @@ export const alertTargets = defineKind({
 
 function requestOf(target: Entry<typeof fields, 'name'>, { readFile }: Context) {
   const { name, severity = 'warn', from = null, to = [], url_file } = target
-  const url = url_file === undefined ? required(target.url, 'url') : readFile(url_file).trim()
+  const url = url_file === undefined ? required(target.url, 'url') : readFile(url_file)
   const isMail = url.startsWith('smtp')
   return { name, severity, from, to, webhook: isMail ? null : url, smtp: isMail ? url : null }
 }

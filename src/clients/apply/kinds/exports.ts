@@ -1,5 +1,11 @@
 import type { Api } from '../../../api/client.ts'
-import { toShoalError } from '../../../common/errors.ts'
+import { ShoalError, toShoalError } from '../../../common/errors.ts'
+import {
+  type HostIdentity,
+  refuseTwoRoles,
+  requireCertificate,
+  requireNqn,
+} from '../../../common/host-rules.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, missingFrom, required, type Values } from '../kind.ts'
 
@@ -32,6 +38,31 @@ export function adjustAccess(wanted: Access, current: Access): Access {
   return {
     hosts: hosts ?? (read_only_hosts && missingFrom(read_only_hosts, current.hosts)),
     read_only_hosts: read_only_hosts ?? (hosts && missingFrom(hosts, current.read_only_hosts)),
+  }
+}
+
+/** Checks the hosts of an export, each with the `rule` of its protocol. */
+export function verifyHosts(
+  { hosts = [], read_only_hosts = [] }: Access,
+  context: Context,
+  rule?: (host: HostIdentity) => void,
+): void {
+  refuseTwoRoles(hosts, read_only_hosts)
+  for (const name of [...hosts, ...read_only_hosts])
+    rule?.({ name, initiators: [], certificates: [], ...context.require('host', name) })
+}
+
+/** Returns the check that each of the `peers` has an iSCSI portal, or gets one from the file. */
+function portalCheck(peers: string[], { api, isListed }: Context) {
+  return async (): Promise<void> => {
+    const portals = await api.call('portal.list')
+    const bare = peers.find(
+      peer => !isListed('portal', peer) && !portals.some(one => one.peer === peer),
+    )
+    if (bare === undefined) return
+    throw new ShoalError('conflict', `${bare} has no iSCSI portal`, {
+      next: 'add a [[portal]] for it',
+    })
   }
 }
 
@@ -125,6 +156,10 @@ export const nbdExports = defineKind({
     )
   },
   references,
+  verify: (object, context) => {
+    if (object.listen !== undefined && object.listen !== 'none')
+      verifyHosts(object, context, requireCertificate)
+  },
   // One peer at a time exports a volume that is not shared, and after a failover that is another one.
   standIn: (wanted, unlisted, context) => {
     const { volume, peer, listen = 'none' } = wanted
@@ -186,18 +221,25 @@ export const iscsiExports = defineKind({
     }),
   references,
   adjust: adjustAccess,
-  create: (wanted, { api }) => {
+  verify: verifyHosts,
+  create: (wanted, context) => {
     const { volume, peers = [], target = null } = wanted
     const body = { volume, peers, target, ...grantsOf(wanted), enabled: wanted.enabled ?? true }
-    return { run: () => api.call('iscsi.create', { body }) }
+    return {
+      check: portalCheck(peers, context),
+      run: () => context.api.call('iscsi.create', { body }),
+    }
   },
-  change: (current, changes, { api }) => {
+  change: (current, changes, context) => {
     const body = {
       ...accessChange(current, changes),
       ...peerChange(current.peers, changes.peers),
       enabled: changes.enabled ?? null,
     }
-    return { run: () => api.call('iscsi.set', { params: { name: current.volume }, body }) }
+    return {
+      check: portalCheck(body.add_peers, context),
+      run: () => context.api.call('iscsi.set', { params: { name: current.volume }, body }),
+    }
   },
   remove: removeExport,
 })
@@ -228,6 +270,7 @@ export const nvmeExports = defineKind({
       return { volume: name, peers: peers.map(one => one.name).sort(), ...sorted, enabled, port }
     }),
   references,
+  verify: (object, context) => verifyHosts(object, context, requireNqn),
   create: (wanted, { api }) => {
     const { volume, peers = [], hosts = [], transports = ['tcp'], port = null } = wanted
     const body = { volume, peers, hosts, transports, port, enabled: wanted.enabled ?? true }

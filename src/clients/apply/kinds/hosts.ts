@@ -1,5 +1,7 @@
 // The section `[[host]]` of a cluster file.
+
 import { ShoalError } from '../../../common/errors.ts'
+import { requireIdentity } from '../../../common/host-rules.ts'
 import { canonicalInitiator, withPrefixLength } from '../../../common/initiators.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, required, type Values } from '../kind.ts'
@@ -29,6 +31,7 @@ export const hosts = defineKind({
       certificates: certificates.toSorted(),
       chap,
     })),
+  verify: ({ initiators = [], certificates = [] }) => requireIdentity({ initiators, certificates }),
   create: (wanted, context) => {
     if (wanted.chap === undefined && wanted.initiators?.length && !wanted.networks?.length) {
       throw new ShoalError('refused', 'any machine could log in as this host', {
@@ -63,8 +66,7 @@ function settingsOf(values: Values<typeof fields>, { readFile }: Context) {
       next: 'first run: shoal host create NAME --mutual-chap',
     })
   }
-  const secret =
-    chap === 'one_way' ? readFile(required(values.secret_file, 'secret_file')).trim() : null
+  const secret = chap === 'one_way' ? readFile(required(values.secret_file, 'secret_file')) : null
   return {
     initiators: initiators.length > 0 ? initiators : null,
     networks,

@@ -35,7 +35,7 @@ function addRemote(
   replace: boolean,
   { api, readFile }: Context,
 ) {
-  const token = readFile(required(token_file, 'token_file')).trim()
+  const token = readFile(required(token_file, 'token_file'))
   const ca = ca_file === undefined ? null : readFile(ca_file)
   const body = { name, urls: required(urls, 'urls'), token, ca, replace }
   return { run: () => api.call('remote.add', { body }) }

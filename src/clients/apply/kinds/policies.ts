@@ -115,6 +115,11 @@ export const policies = defineKind({
     return {
       risk: risks.join('; ') || undefined,
       placement,
+      check: async () =>
+        placement &&
+        api.call('placement.plan', {
+          body: { change: placement, bytes_per_second: null, allow_short: changes.allow_short },
+        }),
       run: () => update(api, name, changes, placement),
     }
   },

@@ -1,5 +1,6 @@
 // The section `[[service]]` of a cluster file. A dump omits `serve_on`, so that applying it later moves nothing,
 // and `mkfs`, so that no service starts on a volume that has not been restored yet.
+import { requireCertificate } from '../../../common/host-rules.ts'
 import * as is from '../fields.ts'
 import { defineKind, required } from '../kind.ts'
 import {
@@ -9,6 +10,7 @@ import {
   grantsOf,
   listServices,
   peerChange,
+  verifyHosts,
 } from './exports.ts'
 
 const recreate = 'delete the service first, which keeps its volumes: shoal service delete NAME'
@@ -61,6 +63,7 @@ export const services = defineKind({
     ...[...hosts, ...read_only_hosts].map((one): [string, string] => ['host', one]),
   ],
   adjust: adjustAccess,
+  verify: (object, context) => verifyHosts(object, context, requireCertificate),
   hasHiddenChange: async ({ name, serve_on, enabled }, current, { api }) => {
     if (serve_on === undefined || !(enabled ?? current.enabled)) return false
     return (await api.call('service.show', { params: { name } })).serving_peer !== serve_on

@@ -130,7 +130,7 @@ export const shareUsers = defineKind({
  * generated one would have to be printed, and would end up in the log of a playbook.
  */
 function setUser(user: Entry<typeof userFields, 'share' | 'name'>, { api, readFile }: Context) {
-  const password = readFile(required(user.password_file, 'password_file')).replace(/\r?\n$/, '')
+  const password = readFile(required(user.password_file, 'password_file'))
   const params = { name: user.share, user: user.name }
   const body = { password, read_only: user.read_only ?? false }
   return { run: () => api.call('share.set_user', { params, body }) }

@@ -1,7 +1,9 @@
 // Interprets what OpenNebula passes to its storage drivers, as pure functions: the XML of an image with its
 // datastore, the XML of a machine, and `HOST:PATH` arguments. It also decides the names of the volumes.
+
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
+import { decodeText } from '../../../common/text/decode.ts'
 import { type Element, parseXml, select, textAt } from '../xml.ts'
 
 /** OpenNebula's unit of size, which it calls MB. */
@@ -106,5 +108,5 @@ export function snapshotOf(volume: string, id: string): string {
 
 /** Decodes the standard input of a script. */
 export function decode(base64: string): string {
-  return Buffer.from(base64, 'base64').toString()
+  return decodeText(Buffer.from(base64, 'base64'), 'the input from OpenNebula')
 }

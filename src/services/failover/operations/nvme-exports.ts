@@ -4,6 +4,7 @@
 import { isIP, SocketAddress } from 'node:net'
 import { ShoalError } from '../../../common/errors.ts'
 import { parseHostPort } from '../../../common/host-port.ts'
+import { requireNqn } from '../../../common/host-rules.ts'
 import { systemRandom } from '../../../common/random.ts'
 import { refuseUnfinishedImport } from '../../../common/unfinished-imports.ts'
 import type { Candidate, ClusterState, NvmeTransport } from '../../../data/state.ts'
@@ -19,7 +20,7 @@ import {
 import { requireTrusted } from '../../../state/grants.ts'
 import { findVolume } from '../../../state/lookups.ts'
 import { findPeer } from '../../cluster/membership/peers.ts'
-import { findHost } from '../../volume/iscsi/hosts.ts'
+import { findHost, identityOf } from '../../volume/iscsi/hosts.ts'
 import {
   type AskSessions,
   type CommonChange,
@@ -144,12 +145,7 @@ export class NvmeExports {
 }
 
 function checkHosts(state: ClusterState, names: readonly string[]): string[] {
-  for (const name of names) {
-    if (findHost(state, name).initiators.some(one => one.startsWith('nqn.'))) continue
-    throw new ShoalError('usage', `host ${name} has no NVMe qualified name`, {
-      next: `add the one from its /etc/nvme/hostnqn: shoal host set ${name} --initiator NQN`,
-    })
-  }
+  for (const name of names) requireNqn(identityOf(findHost(state, name)))
   return [...new Set(names)]
 }
 

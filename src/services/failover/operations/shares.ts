@@ -285,7 +285,7 @@ export class Shares {
     { copies }: { copies: { sealed: string }[] },
     password: string,
   ): Promise<boolean> {
-    return (await openOwnCopy(this.#lifecycle.cluster, copies)) === ntHash(password)
+    return (await openOwnCopy(this.#lifecycle.cluster.data, copies)) === ntHash(password)
   }
 
   /** Removes an SMB user, and ends its sessions. @throws ShoalError `not_found`; `timeout`. */

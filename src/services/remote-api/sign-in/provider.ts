@@ -198,7 +198,7 @@ export class Provider {
 async function readSetting(key: string, path: string | null): Promise<string | null> {
   if (path === null) return null
   try {
-    return (await loadTextFile(path, 'small')).trim()
+    return await loadTextFile(path, 'key')
   } catch (thrown) {
     throw new ShoalError('config_invalid', `this peer cannot read the file of ${key}`, {
       why: (thrown as NodeJS.ErrnoException).code ?? null,

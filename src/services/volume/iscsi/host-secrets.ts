@@ -59,11 +59,11 @@ export class SecretCopies {
 
 /** Returns whether a host has `secret`. @throws ShoalError `unavailable` if this peer has no copy of it. */
 export async function hasSecret(
-  cluster: ClusterPort,
+  { data }: Pick<ClusterPort, 'data'>,
   { chap }: HostRecord,
   secret: string,
 ): Promise<boolean> {
-  return chap !== null && (await openOwnCopy(cluster, chap.copies)).split(separator)[0] === secret
+  return chap !== null && (await openOwnCopy(data, chap.copies)).split(separator)[0] === secret
 }
 
 /** Returns the peers that check a host's secret, as far as they have published their keys. */

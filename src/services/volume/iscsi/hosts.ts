@@ -5,6 +5,7 @@ import { randomBytes } from 'node:crypto'
 import type { Static, TObject } from 'typebox'
 import { sleep } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
+import { requireIdentity } from '../../../common/host-rules.ts'
 import { canonicalInitiator, withPrefixLength } from '../../../common/initiators.ts'
 import { checkName } from '../../../common/names.ts'
 import { nvmeKeyOf } from '../../../common/nvme-secret.ts'
@@ -55,11 +56,16 @@ export type HostView = Static<TObject<typeof hostFields>>
 /** New CHAP credentials, which cannot be read again. */
 export type Credentials = Static<typeof CredentialsSchema>
 
+/** Separates the two kinds of names that the record of a host keeps in one list. */
+export function identityOf({ name, initiators: all }: HostRecord) {
+  const initiators = all.filter(one => !isFingerprint(one))
+  return { name, initiators, certificates: all.filter(isFingerprint) }
+}
+
 /** Builds the API's representation of a host. */
 export function hostView(state: ClusterState, host: HostRecord): HostView {
   const { name, networks, chap } = host
-  const initiators = host.initiators.filter(one => !isFingerprint(one))
-  const certificates = host.initiators.filter(isFingerprint)
+  const { initiators, certificates } = identityOf(host)
   const targets = state.iscsi.targets.filter(one => one.access.some(({ host }) => host === name))
   const nvme = state.services.filter(
     ({ settings: { protocol } }) => protocol.type === 'nvme' && protocol.hosts.includes(name),
@@ -207,14 +213,12 @@ function recordEnds(state: ClusterState, name: string, settings: HostSettings): 
  * keeps both in one list, but a change can replace either kind alone.
  */
 function identitiesOf({ initiators, certificates }: HostSettings, old: string[]): string[] {
-  const all = [
-    ...(initiators ?? old.filter(one => !isFingerprint(one))),
-    ...(certificates ?? old.filter(isFingerprint)),
-  ]
-  if (all.length > 0) return all
-  throw new ShoalError('usage', 'a host needs an initiator name or a certificate', {
-    next: 'add --initiator IQN (on Linux, see /etc/iscsi/initiatorname.iscsi), or --tls-dir DIR for NBD',
-  })
+  const next = {
+    initiators: initiators ?? old.filter(one => !isFingerprint(one)),
+    certificates: certificates ?? old.filter(isFingerprint),
+  }
+  requireIdentity(next)
+  return [...next.initiators, ...next.certificates]
 }
 
 /** Returns the initiator names in their canonical form, and refuses those that another host has. */

@@ -3,6 +3,7 @@
 
 import { poll, sleep } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
+import { refuseTwoRoles } from '../../../common/host-rules.ts'
 import { isSnapshotName } from '../../../common/names.ts'
 import { refuseUnfinishedImport } from '../../../common/unfinished-imports.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
@@ -166,9 +167,7 @@ export function accessOf(
     host: findHost(state, name).name,
     read_only,
   })
-  const both = request.hosts.find(name => request.read_only_hosts.includes(name))
-  if (both !== undefined)
-    throw new ShoalError('usage', `host ${both} is named both as a writer and as read-only`)
+  refuseTwoRoles(request.hosts, request.read_only_hosts)
   return [...request.hosts.map(grant(false)), ...request.read_only_hosts.map(grant(true))]
 }
 
