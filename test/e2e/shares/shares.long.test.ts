@@ -125,7 +125,7 @@ test('a server that hangs is reported and restarted, and its probe is no client'
 test('a share without encryption is not accepted in place of an encrypted one', async () => {
   const flags = `--nfs --size 300MiB --address ${addresses.docs}/24 --allow 192.0.2.0/24 --if-absent`
   await host.shoal(`share create docs ${flags}`)
-  assert.match(await refusal(`share create docs ${flags} --encrypt`), 'encryption')
+  assert.match(await refusal(`share create docs ${flags} --encrypt`), 'is in: encrypt')
 })
 
 test('both kinds of share serve at an IPv6 address, and only their networks', async () => {
