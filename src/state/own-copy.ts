@@ -1,13 +1,13 @@
 // Opens this peer's copy of a secret that the cluster state has sealed once for each of several peers.
 import { ShoalError } from '../common/errors.ts'
-import type { ClusterPort } from '../data/cluster-port.ts'
+import type { DataPort } from '../data/client.ts'
 
 /**
  * Returns the secret in `copies`.
  * @throws ShoalError `unavailable` if none of them is sealed for this peer.
  */
 export async function openOwnCopy(
-  data: ClusterPort['data'],
+  data: DataPort,
   copies: readonly { sealed: string }[],
 ): Promise<string> {
   const sealed = copies.map(one => one.sealed)
