@@ -60,10 +60,10 @@ test('a comparison sees the sealed URL, and a removal deletes it', async () => {
 test('a target that release 1.0 has stored in the clear keeps working, and is sealed after the upgrade', async () => {
   await peers[0]!.api.call('alert.add_target', { body: { name: 'old', ...target } })
   state.alerts.targets[0]!.channel.url = url
-  state.level_newest++
+  state.level = 4
   assert.is(await open(3), url)
   assert.match(notes().join(), /any disk that is not encrypted: old$/)
-  state.level_newest--
+  state.level = state.level_newest
   assert.is(await open(1), url)
   assert.not.match(JSON.stringify(state), 'hunter')
 })

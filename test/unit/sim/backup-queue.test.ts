@@ -67,7 +67,7 @@ test('the running and the queued backups of level 4 are completed, on their chai
       queue(3, [log], { [backupLabels.full]: 'true' }),
       { type: 'change_backup', volume: db, target: 'vault', change: request },
       { type: 'change_backup', volume: db, target: 'vault', change: start },
-      ...writeCommands([upgrades.write(cluster.state, unfinishedUpgrade, cluster.state.level)]),
+      ...writeCommands([upgrades.write(cluster.state, unfinishedUpgrade, 5)]),
     ]
     for (const command of commands.slice(0, 3)) cluster.commit(command, 'release 2.0')
     cluster.commit({ type: 'batch', commands: commands.slice(3) }, 'release 2.0')

@@ -33,7 +33,7 @@ test('the schedules of level 3 continue on their chain and with their snapshots'
     const commands: Command[] = [
       { type: 'set_schedules', volume, schedules: [daily] },
       { type: 'change_backup', volume, target: 'vault', change: { step: 'schedule', schedule } },
-      ...writeCommands([upgrades.write(cluster.state, unfinishedUpgrade, cluster.state.level)]),
+      ...writeCommands([upgrades.write(cluster.state, unfinishedUpgrade, 5)]),
     ]
     cluster.commit({ type: 'batch', commands }, 'release 1.2')
     await world.settle()

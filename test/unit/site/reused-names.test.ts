@@ -30,13 +30,17 @@ test.after(() => rmSync(dir, { recursive: true }))
 
 /** Returns a cluster whose volume 9 has followed volume 8 under release 1.1, which recorded no lineage. */
 async function upgraded() {
-  const state = { ...threePeers(), level: 4, volumes: [makeVolume(9, 'gold')] }
+  const state = { ...threePeers(), volumes: [makeVolume(9, 'gold')] }
   const path = mkdtempSync(join(dir, 'target-'))
   const place = { type: 'directory', path } as const
   state.sites.targets.push({ name: 't', place, is_encrypted: false, sealed: '' })
   const cluster = {
     state: async () => structuredClone(state),
     catchUp: async () => undefined,
+    data: {
+      request: async (method: string) =>
+        method === 'secret.seal' ? 'box' : { sealing_key: 'key' },
+    },
     provided: (_: unknown, work: () => unknown) => work(),
     change: changeThrough(
       async () => structuredClone(state),
@@ -85,7 +89,7 @@ test('the record ends with its target', async () => {
 test('the record follows a target that moves with its backups', async () => {
   const { cluster, path, backUp, reports } = await upgraded()
   const secrets = { store: (_: object, save: (sealed: string) => unknown) => save('') }
-  const targets = new Targets({ cluster, secrets } as unknown as SiteContext)
+  const targets = new Targets({ cluster, secrets, selfId: () => 1 } as unknown as SiteContext)
   const access = { endpoint: null, region: null, ca: null, key: null }
   const credentials = { access_key_id: null, secret_access_key: null }
   const moveTo = (to: string) =>

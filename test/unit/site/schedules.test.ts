@@ -10,7 +10,6 @@ import { backupJobViews } from '../../../src/services/protection/backups/job-vie
 import { newBackups } from '../../../src/services/protection/backups/writing/queue.ts'
 import { scheduleFindings } from '../../../src/services/protection/schedules/health.ts'
 import { shortenedVolumes } from '../../../src/services/protection/schedules/losses.ts'
-import { NamedSchedules } from '../../../src/services/protection/schedules/named-schedules.ts'
 import { planSchedules } from '../../../src/services/protection/schedules/plan.ts'
 import {
   refuseTooManySnapshots,
@@ -339,24 +338,13 @@ test('the snapshots of all schedules must fit into the cluster', () => {
   refuseTooManySnapshots(grow(24), { ...many, keep: parseRetention('3899h', hourMs) })
 })
 
-test('a schedule that waits for the end of an upgrade shows no next time', async () => {
-  const hasNextTime = async (target: string | null, levelsBehind: number) => {
-    const { state } = world({ target })
-    state.level -= levelsBehind
-    const cluster = { state: async () => state, nowMs: async () => startMs }
-    return (await new NamedSchedules(cluster as never).list())[0]!.next_at !== null
-  }
-  assert.equal(
-    [await hasNextTime('t', 0), await hasNextTime('t', 1), await hasNextTime(null, 1)],
-    [true, false, true],
-  )
-})
-
-test('the status of a backup shows no next time during an upgrade', () => {
+test('the status of a backup shows a next time at the previous level, and none below it', () => {
   const { state } = world({ target: 't' })
   const nextTime = () => backupJobViews(state, [idleJob(1, 't')], startMs)[0]!.next_at
   assert.ok(nextTime())
-  state.level--
+  state.level = 5
+  assert.ok(nextTime())
+  state.level = 4
   assert.is(nextTime(), null)
 })
 

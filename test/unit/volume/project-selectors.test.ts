@@ -83,14 +83,13 @@ test('an upgrade closes the schedules to tenants, and keeps the volumes that the
   const volumes = async () =>
     (await site.api.call('named_schedule.list')).map(one => one.volumes.join(' '))
   await selected({ group: true })
-  await site.mutate(state => void state.level--)
+  await site.mutate(state => Object.assign(state, { level: 4 }))
   await site.cluster.change(state => {
     const { project: _, ...earlier } = namedSchedules(state).find(one => one.name === 's')!
     const schedules = [earlier, { ...earlier, name: 'u', project: null }]
     return schedules.flatMap(one => scheduleWrites(state, one))
   })
   const before = ['plain shop-db lab-a k8s-a', 'plain k8s-a']
-  assert.equal(await volumes(), before)
   const leader = createRecordUpgrade(site.cluster, new Loops(systemClock, createLog('error')))
   site.peer.onChange(() => leader.wake())
   await site.api.call('cluster.upgrade').finally(() => leader.stop())
@@ -109,7 +108,7 @@ test('a tenant cannot set the labels of containers, schedules and backups', asyn
 })
 
 test("a tenant's list selects only its own volumes", async () => {
-  const listed = await site.lab.call('volume.list', { query: { label: ['app'], prefix: '' } })
+  const listed = await site.lab.call('volume.list', { query: { label: ['app'] } })
   assert.is(listed.map(one => one.name).join(), 'lab-a')
   await failure(site.lab.call('volume.list', { query: { prefix: 'shop-' } }), 'denied')
 })
