@@ -21,6 +21,8 @@ interface PluginRequest {
 type Handler = (request: PluginRequest) => Promise<unknown>
 
 const contentType = 'application/vnd.docker.plugins.v1+json'
+/** The methods that are about no single volume. */
+const namelessMethods = ['Plugin.Activate', 'VolumeDriver.Capabilities', 'VolumeDriver.List']
 
 /** Creates the server without listening. Closing it stops the driver's sweeps. */
 export function createPluginServer(driver: VolumeDriver, log: Log): FastifyInstance {
@@ -37,7 +39,9 @@ export function createPluginServer(driver: VolumeDriver, log: Log): FastifyInsta
   })
   for (const [path, handle] of Object.entries(handlers(driver))) {
     app.post(`/${path}`, async (request, reply) => {
-      const result = await handle(parseRequest(request.body as string | undefined))
+      const parsed = parseRequest(request.body as string | undefined)
+      if (!namelessMethods.includes(path)) requireName(parsed)
+      const result = await handle(parsed)
       return reply.type(contentType).send(JSON.stringify(result ?? {}))
     })
   }
@@ -47,7 +51,16 @@ export function createPluginServer(driver: VolumeDriver, log: Log): FastifyInsta
 
 function handlers(driver: VolumeDriver): Record<string, Handler> {
   const { mounts } = driver
-  const describe = async ({ name, volume, size, fs, policy, peer, created_ms }: DockerVolume) => ({
+  const describe = async ({
+    name,
+    volume,
+    size,
+    fs,
+    policy,
+    encrypted,
+    peer,
+    created_ms,
+  }: DockerVolume) => ({
     Name: name,
     Mountpoint: peer === null ? '' : ((await mounts.pathOf(name)) ?? ''),
     CreatedAt: new Date(created_ms).toISOString(),
@@ -56,6 +69,7 @@ function handlers(driver: VolumeDriver): Record<string, Handler> {
       size: formatSize(size),
       fs,
       policy,
+      encrypted,
       attached: peer,
       ...(peer !== null &&
         (await mounts.hasStopped(name)) && { problem: `its file system ${stoppedText}` }),
@@ -88,6 +102,15 @@ function describeError({ message, why, next, data }: ShoalError): string {
     `${message}; stop whatever uses it there, or, if that peer has failed, start a container ` +
     'here after its lease has expired'
   )
+}
+
+/** Docker repeats a call whose connection has broken, but sends its body only the first time. */
+function requireName({ name }: PluginRequest): void {
+  if (name !== '') return
+  throw new ShoalError('bad_request', 'the request names no volume', {
+    why: 'the connection to the plugin may have broken, as when the daemon restarts',
+    next: 'repeat the command',
+  })
 }
 
 /** Parses the body of a plugin request. Any field, and the body itself, may be absent or null. */

@@ -433,6 +433,16 @@ plugin('options give a new volume its owner, its mount options and its labels', 
   assert.is(volumes.record('db').labels.backup, 'nightly')
 })
 
+plugin('a call that Docker repeats without its body fails', async () => {
+  for (const method of ['Create', 'Remove', 'Get', 'Path', 'Mount', 'Unmount'])
+    assert.match(await refused(method, undefined), 'names no volume')
+})
+
+plugin('Get says whether a volume is encrypted, because an engine skips its Create', async () => {
+  await create()
+  assert.is((await ok('Get', { Name: 'db' })).Volume.Status.encrypted, false)
+})
+
 plugin('the option compress switches compression on', async () => {
   await ok('Create', { Name: 'db', Opts: { compress: '' } })
   assert.is(volumes.fixture.data.state!.volumes[0]!.is_compressed, true)
