@@ -36,7 +36,7 @@ export function isMoveTarget({ labels }: Labelled): boolean {
 }
 
 /** @throws ShoalError `busy` if the volume is marked as incomplete. */
-export function refuseUnfinishedImport(volume: Labelled): void {
+export function refuseIncomplete(volume: Labelled): void {
   if (!isMarkedIncomplete(volume)) return
   const mark = volume.labels[importLabel]!
   if (mark === streamMark) {

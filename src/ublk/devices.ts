@@ -4,7 +4,7 @@
 
 import type { Static } from 'typebox'
 import { isOutage, ShoalError } from '../common/errors.ts'
-import { isMoveTarget, refuseUnfinishedImport } from '../common/unfinished-imports.ts'
+import { isMoveTarget, refuseIncomplete } from '../common/unfinished-imports.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { ListDevicesParams, ServedDevice } from '../data/protocol.ts'
 import { attachmentOn, type ClusterState, type VolumeRecord } from '../data/state.ts'
@@ -117,7 +117,7 @@ export class Devices {
     const options = attachOptions(state, wanted)
     const request = { volume: wanted.volume, via, read_only, queues, takeover, options }
     refuseIfReceiving(state, volume)
-    if (!(wanted.transient && isMoveTarget(volume))) refuseUnfinishedImport(volume)
+    if (!(wanted.transient && isMoveTarget(volume))) refuseIncomplete(volume)
     refuseUnlessOwner(state, volume.id, this.#selfId(), wanted)
     await this.#refuseForeignLink(request.volume)
     await this.#fstab.refuseOtherVolume(this.#links.path(request.volume), servedBy(volume).id)

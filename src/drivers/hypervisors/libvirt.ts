@@ -11,7 +11,7 @@ import { outageCodes, ShoalError } from '../../common/errors.ts'
 import { domainLabel } from '../../common/labels.ts'
 import { isSnapshotName } from '../../common/names.ts'
 import { retry } from '../../common/retry.ts'
-import { refuseUnfinishedImport } from '../../common/unfinished-imports.ts'
+import { refuseIncomplete } from '../../common/unfinished-imports.ts'
 import { addUser, forgetUsers, hasUsers, removeUser } from '../../filesystems/device-users.ts'
 import { findHolders } from '../../filesystems/holders.ts'
 import { withLock } from '../../filesystems/lock.ts'
@@ -143,7 +143,7 @@ export class DomainVolumes {
             clusterWaitMs,
             clusterRetryMs,
           )
-          if (volume && !disk.isMoveTarget) refuseUnfinishedImport(volume)
+          if (volume && !disk.isMoveTarget) refuseIncomplete(volume)
           const known = withId(disk, volume)
           if (volume && !volume.shared) await this.#refuseIfUsedHere(volume, peer)
           if (volume?.attachments.every(one => one.peer !== peer)) added.push(known)

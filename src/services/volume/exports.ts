@@ -10,7 +10,7 @@ import { ShoalError } from '../../common/errors.ts'
 import { labelsMax, serialLabel } from '../../common/labels.ts'
 import type { MachineFinding } from '../../common/machine-finding.ts'
 import { isSnapshotName } from '../../common/names.ts'
-import { isMoveTarget, refuseUnfinishedImport } from '../../common/unfinished-imports.ts'
+import { isMoveTarget, refuseIncomplete } from '../../common/unfinished-imports.ts'
 import { noteChange } from '../../data/change-watch.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Command } from '../../data/command.ts'
@@ -149,7 +149,7 @@ export class Exports {
     const self = this.#init.selfId()
     const volumeName = volume.name
     refuseIfReceiving(state, volume)
-    if (!(settings.transient && isMoveTarget(volume))) refuseUnfinishedImport(volume)
+    if (!(settings.transient && isMoveTarget(volume))) refuseIncomplete(volume)
     refuseUnlessOwner(state, volume.id, self, settings)
     const isVhost = settings.kind === 'vhost-user'
     const socket = settings.tls ? this.#init.socketPath : this.#socketFor(state, volume, settings)

@@ -6,7 +6,7 @@ import { ShoalError } from '../../common/errors.ts'
 import { importLabel } from '../../common/labels.ts'
 import {
   isUnfinishedImport,
-  refuseUnfinishedImport,
+  refuseIncomplete,
   streamMark,
 } from '../../common/unfinished-imports.ts'
 import { rejectionError } from '../../data/cluster-port.ts'
@@ -50,7 +50,7 @@ export function refuseIfReceiving(state: ClusterState, volume: Pick<VolumeRecord
   if (!record) return
   const { name } = record
   if (!found || state.peers.some(peer => peer.id === found.peer && peer.state === 'down')) {
-    if (record.labels[importLabel] === streamMark) refuseUnfinishedImport(record)
+    if (record.labels[importLabel] === streamMark) refuseIncomplete(record)
     return
   }
   refuseIfReserved(state, volume.id, name)

@@ -6,7 +6,7 @@ import { ShoalError } from '../../../common/errors.ts'
 import { parseHostPort } from '../../../common/host-port.ts'
 import { requireNqn } from '../../../common/host-rules.ts'
 import { systemRandom } from '../../../common/random.ts'
-import { refuseUnfinishedImport } from '../../../common/unfinished-imports.ts'
+import { refuseIncomplete } from '../../../common/unfinished-imports.ts'
 import type { Candidate, ClusterState, NvmeTransport } from '../../../data/state.ts'
 import { refuseIfAwaited, switchExport } from '../../../state/exports/awaited-addresses.ts'
 import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
@@ -224,7 +224,7 @@ function planExport(state: ClusterState, request: NewNvmeExport) {
   }
   refuseIfAttached(state, volume)
   const port = choosePort(state, request.port)
-  refuseUnfinishedImport(volume)
+  refuseIncomplete(volume)
   const candidates: Candidate[] = []
   for (const text of request.peers.length === 0 ? defaultPeers(state) : new Set(request.peers))
     candidates.push(candidateFor(state, text, port, candidates))

@@ -4,7 +4,7 @@
 import { createHash } from 'node:crypto'
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
-import { refuseUnfinishedImport } from '../../../common/unfinished-imports.ts'
+import { refuseIncomplete } from '../../../common/unfinished-imports.ts'
 import type { Command, MirrorStep } from '../../../data/command.ts'
 import type { ClusterState, MirrorRecord, VolumeRecord } from '../../../data/state.ts'
 import { isEncrypted } from '../../../data/state.ts'
@@ -320,7 +320,7 @@ export function refuseUnavailable(
   const reserved = reservedVolumes(state)
   for (const volume of volumes) {
     refuseIfReceiving(state, volume)
-    refuseUnfinishedImport(volume)
+    refuseIncomplete(volume)
     const other = mirrors.find(one => one.volumes.includes(volume.id))
     if (!other && !reserved.has(volume.id)) continue
     throw new ShoalError(

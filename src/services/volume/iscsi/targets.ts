@@ -5,7 +5,7 @@ import { poll, sleep } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { refuseTwoRoles } from '../../../common/host-rules.ts'
 import { isSnapshotName } from '../../../common/names.ts'
-import { refuseUnfinishedImport } from '../../../common/unfinished-imports.ts'
+import { refuseIncomplete } from '../../../common/unfinished-imports.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { Command } from '../../../data/command.ts'
 import {
@@ -115,7 +115,7 @@ function planTarget(state: ClusterState, request: NewTarget) {
     requireSame(existing, request, access, named)
     return null
   }
-  refuseUnfinishedImport(volume)
+  refuseIncomplete(volume)
   refuseIfAttached(state, volume)
   const name = request.target?.toLowerCase() ?? defaultName(state, volume)
   const peers = named.length > 0 ? named : chooseGateways(state)

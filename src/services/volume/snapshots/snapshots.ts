@@ -14,7 +14,7 @@ import {
 } from '../../../common/labels.ts'
 import { parseSnapshotName, timeStamp } from '../../../common/names.ts'
 import type { Random } from '../../../common/random.ts'
-import { refuseUnfinishedImport } from '../../../common/unfinished-imports.ts'
+import { refuseIncomplete } from '../../../common/unfinished-imports.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type ClusterState, hasData, snapshotsOf, type VolumeRecord } from '../../../data/state.ts'
 import type { Commit } from '../../../data/transaction.ts'
@@ -382,7 +382,7 @@ function viewOf(state: ClusterState, { volume, snapshot }: OwnedSnapshot): Snaps
 function checkNewSnapshots(state: ClusterState, { snapshots, lock_ms }: NewSnapshots) {
   refuseLongLock(state, lock_ms)
   const targets = snapshots.map(name => checkNewSnapshot(state, name))
-  for (const { volume } of targets) refuseUnfinishedImport(volume)
+  for (const { volume } of targets) refuseIncomplete(volume)
   return targets
 }
 
