@@ -4,6 +4,7 @@
 import { Flags } from '@oclif/core'
 import type { ApiClient } from '../api/client.ts'
 import type { Reply } from '../api/contract.ts'
+import { hasDiskSize } from '../common/disk-size.ts'
 import { ShoalError, toShoalError } from '../common/errors.ts'
 import { differentError } from '../common/if-absent.ts'
 import { shellQuote } from '../common/text/shell-quote.ts'
@@ -101,7 +102,8 @@ export async function checkFirstDisks(
   const wanted: NewDisk[] = []
   for (const path of named) {
     const [present] = isMember ? await api.call('disk.find', { query: { path } }) : []
-    if (present && present.size < (size ?? 0)) throw differentError(`the disk ${path}`, 'size')
+    if (present && !hasDiskSize(present.size, size))
+      throw differentError(`the disk ${path}`, 'size')
     if (present) continue
     const disk = { path, size, class: null, wipe: false }
     await api.call('disk.check_add', { body: { path, size } }).catch(thrown => {

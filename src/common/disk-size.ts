@@ -6,6 +6,9 @@ import { formatSize } from './units.ts'
 const diskBytesMin = 8 * 2 ** 20
 const diskBytesMax = 256 * 2 ** 40
 
+/** The unit in which a store reads and writes, past the page cache. */
+export const blockBytes = 4096
+
 /** The most disks into which a drive can be divided. */
 export const storesMax = 16
 
@@ -25,4 +28,12 @@ export function checkDiskSize(size: number): void {
     why: `a disk must be at least ${formatSize(diskBytesMin)}`,
     next: 'choose a larger size or another disk; shoal disk scan lists the block devices',
   })
+}
+
+/**
+ * Returns whether a disk or a cache of `size` bytes satisfies a request for `wanted` bytes. It uses only the
+ * whole blocks of its file, and may have grown since.
+ */
+export function hasDiskSize(size: number, wanted: number | null): boolean {
+  return wanted === null || size > wanted - blockBytes
 }

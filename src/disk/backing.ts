@@ -4,6 +4,7 @@
 
 import { readFile } from 'node:fs/promises'
 import { basename } from 'node:path'
+import { blockBytes } from '../common/disk-size.ts'
 import { ShoalError } from '../common/errors.ts'
 import { findOverlap, type Layer } from '../common/os/device-stack.ts'
 import { formatSize } from '../common/units.ts'
@@ -25,9 +26,6 @@ const volumeDevice = /^\/dev\/(ublkb|nbd)\d/
 export function findVolumeDevice(layers: readonly Layer[]): Layer | undefined {
   return layers.find(layer => volumeDevice.test(layer.path))
 }
-
-/** A store reads and writes blocks of this size, past the page cache. */
-const blockBytes = 4096
 
 /**
  * Checks the logical sector size of the device at `path`, whose top layer is the first of `layers`.

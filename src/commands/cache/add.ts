@@ -3,6 +3,7 @@ import type { Body } from '../../api/contract.ts'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { withTargetFlags } from '../../cli/errors/target-flags.ts'
 import { ifAbsentFlag, unlessAbsent } from '../../cli/repeatable.ts'
+import { hasDiskSize } from '../../common/disk-size.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { notKept, refuseDifferent } from '../../common/if-absent.ts'
 import { formatSize, parseSize } from '../../common/units.ts'
@@ -40,7 +41,7 @@ export default class CacheAdd extends ShoalCommand {
     const own = flags['if-absent'] ? await unlessAbsent(api.call('cache.show')) : undefined
     const body: Body<'cache.add'> = { path, size, wipe: flags.wipe }
     if (own?.path === path && own.state !== 'failed') {
-      const rules = { size: size === null || size === own.size, wipe: notKept }
+      const rules = { size: hasDiskSize(own.size, size), wipe: notKept }
       await refuseDifferent(`the cache ${path}`, body, own, rules)
       return this.print(flags.json, { ...own, changed: false }, () => `${path} is the cache`)
     }

@@ -11,7 +11,7 @@ import {
 import { ChangeCommand, changeFlags, describeRisks, tryForecast } from '../../cli/change-command.ts'
 import { withTargetFlags } from '../../cli/errors/target-flags.ts'
 import { ifAbsentFlag } from '../../cli/repeatable.ts'
-import { storesMax } from '../../common/disk-size.ts'
+import { hasDiskSize, storesMax } from '../../common/disk-size.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { notKept, refuseDifferent } from '../../common/if-absent.ts'
 import { parseSize } from '../../common/units.ts'
@@ -134,8 +134,7 @@ async function requireEqual(present: readonly Disk[], wanted: Body<'disk.add'>):
       // It may be a link, or a drive that was divided.
       path: true,
       stores: (wanted.stores ?? present.length) === present.length,
-      // A disk may have grown since it was added.
-      size: (wanted.size ?? 0) <= disk.size,
+      size: hasDiskSize(disk.size, wanted.size),
       class: (wanted.class ?? disk.class) === disk.class,
       encrypt: !wanted.encrypt || disk.encrypted,
       // Only the data process knows the log device of a disk.

@@ -61,6 +61,9 @@ test('the command saves a new key, which age accepts and which opens the backups
   assert.match(await tool('age-keygen', '-y', key), /^age1/)
   await site.backUp('db', 'nas')
   await site.run(`${addCommand('nas')} --new-key-file ${key} --if-absent`)
+  await tool('age-keygen', '-o', file('other.key'))
+  const another = `${addCommand('nas')} --key-file ${file('other.key')} --if-absent`
+  assert.match(await site.run(another, exitCode.conflict), 'the difference is in: key')
   await site.run(`${addCommand('other')} --new-key-file ${key}`, exitCode.conflict)
   assert.is(readFileSync(key, 'utf8'), saved)
 

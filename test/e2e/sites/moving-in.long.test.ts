@@ -235,6 +235,7 @@ test('a download continues only with the same version, and has its checksum', as
   const line = (name: string, of = version) =>
     `volume import ${name} ${url} --checksum ${hash('sha256', versions[of]!)}`
   assert.not.match(await site.run(line('same')), 'secret')
+  assert.match(await site.run(`${line('same')} --if-absent`), 'nothing was changed')
   assert.equal(starts.splice(0), [0, 99_999])
   changesAfter = 1
   await site.run(`volume import changed ${url}`)

@@ -1,5 +1,6 @@
 // Repeats a creation with --if-absent, once for each flag of its command, with another value of that flag.
-// The commands run in this process. The compiler checks those that need a second cluster or a file server.
+// The commands run in this process. The compiler checks those that need a second cluster or a real drive.
+
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
@@ -11,10 +12,14 @@ import { loadCommands } from '../../../src/cli/main.ts'
 import { toShoalError } from '../../../src/common/errors.ts'
 import { refuseDifferent } from '../../../src/common/if-absent.ts'
 import { packageRoot } from '../../../src/common/version.ts'
+import { writeCommands } from '../../../src/data/documents.ts'
+import { ntHash } from '../../../src/services/failover/passwords.ts'
 import { createHostCredentials } from '../../../src/services/remote-api/x509.ts'
+import { workloadWrite } from '../../../src/state/exports/workloads.ts'
 import { before } from '../../helpers/before.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { makeShare } from '../../helpers/fixtures/share-fixture.ts'
 
 const test = suite('--if-absent')
 const config = await loadCommands(packageRoot, 'source')
@@ -146,6 +151,31 @@ test('a secret is compared', async () => {
   assert.is(await run('host:create', line, 'the-first-secret'), 'ok')
   assert.is(await run('host:create', line, 'the-first-secret'), 'ok')
   assert.match(await run('host:create', line, 'the-second-secret'), /^exists/)
+})
+
+test('a size is accepted although the cache has only its whole blocks', async () => {
+  assert.is(await run('cache:add', `DIR/cache --if-absent --size ${2 ** 31 + 1}`), 'ok')
+})
+
+test('a share is compared, and so is the password of its user', async () => {
+  const { cluster, api } = fixture
+  await run('volume:create', 'docs --size 1GiB')
+  const share = makeShare(await api.call('volume.show', { params: { name: 'docs' } }), [1, 2])
+  const secret = { sealing_key: '1'.padStart(64, '0'), secret: ntHash('the-password') }
+  const copies = [{ peer: 1, sealed: await cluster.data.request('secret.seal', secret) }]
+  share.settings.protocol.kind = 'smb'
+  share.settings.protocol.share.users = [{ name: 'ann', read_only: false, copies }]
+  await cluster.change(writeCommands([workloadWrite(await cluster.state(), share, share)]))
+  const { address, networks } = await api.call('share.show', { params: { name: 'docs' } })
+  const allowed = networks.map(network => ` --allow ${network}`).join('')
+  const create = (flags: string) =>
+    run('share:create', `docs --smb --address ${address}${allowed} --if-absent ${flags}`)
+  assert.is(await create('--size 1GiB --peer p2,p1'), 'ok')
+  for (const flags of ['--size 2GiB', '--size 1GiB --policy p', '--peer p3'])
+    assert.match(await create(flags), 'differs from the request', flags)
+  const user = 'docs ann --password-stdin --if-absent'
+  assert.is(await run('share:user:set', user, 'the-password'), 'ok')
+  assert.match(await run('share:user:set', user, 'another-password'), 'differs from the request')
 })
 
 test('an import accepts the volume that has its checksum', async () => {
