@@ -31,7 +31,7 @@ const plateauMs = 30_000
 const msPerMemberMin = 300
 /**
  * The age at which a member counts as down where heartbeats are used. That of a running member stays
- * below 30 s, which leaves 20 s for stalls.
+ * below 35 s among 1,000, which leaves 15 s for stalls.
  */
 const ageMsMax = 50_000
 /** The silence after which a link has certainly missed a heartbeat. */
