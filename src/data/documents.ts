@@ -4,7 +4,7 @@
 
 import type { Command, DocumentWrite } from './command.ts'
 import { changedCopy, rowsOf, withPart } from './read-tracking.ts'
-import type { Reference } from './references.ts'
+import type { Reference, Referent } from './references.ts'
 import type { ClusterState, DocumentRecord } from './state.ts'
 
 /** The number of documents that a loop writes with one command. */
@@ -18,6 +18,12 @@ const referring = new Map<
   string,
   { collection: Collection<unknown>; references: References<never> }
 >()
+
+/** Returns the key of the object to which the document `name` belongs, as text. */
+type OwnerKey = (name: string, state: ClusterState) => string | undefined
+
+/** The collections that declare an owner. */
+const owned: { collection: Collection<unknown>; kind: Referent['kind']; keyOf: OwnerKey }[] = []
 
 /**
  * The documents of one kind, by name. A value is JSON of at most 64 KiB, and every role can read it.
@@ -35,6 +41,18 @@ export class Collection<T> {
     this.#prefix = `${kind}/`
     if (references)
       referring.set(this.#prefix, { collection: this as Collection<unknown>, references })
+  }
+
+  /**
+   * Declares that each document belongs to an object of this kind, and is deleted with it. By default, its
+   * name is the object's key, or begins with that key and a slash. For a volume, see `write`.
+   */
+  ownedBy(
+    kind: Exclude<Referent['kind'], 'volume'>,
+    keyOf: OwnerKey = name => name.split('/')[0],
+  ): this {
+    owned.push({ collection: this as Collection<unknown>, kind, keyOf })
+    return this
   }
 
   /** Returns the name in the key of a document, or undefined if that is of another collection. */
@@ -124,6 +142,17 @@ function findDocument(state: ClusterState, key: string): DocumentRecord | undefi
 /** Returns whether a write would change the content of its document. */
 export function changesDocument(state: ClusterState, { key, body }: DocumentWrite): boolean {
   return body !== (findDocument(state, key)?.body ?? null)
+}
+
+/** Returns the writes that delete all documents of an object. */
+export function documentsOwnedBy(state: ClusterState, owner: Referent): DocumentWrite[] {
+  return owned
+    .filter(({ kind }) => kind === owner.kind)
+    .flatMap(({ collection, keyOf }) =>
+      [...collection.all(state).keys()]
+        .filter(name => keyOf(name, state) === String(owner.key))
+        .map(name => collection.write(state, name, undefined)),
+    )
 }
 
 /** Returns the references of all documents. */

@@ -48,8 +48,12 @@ export type ResultOf<R> = R extends Decision<infer T> ? T : Applied | null
 /** Reads and decides. It may run several times, so it must have no other effect. */
 export type Decide<T> = (state: ClusterState) => T | Promise<T>
 
-/** Checks commands against the rules that the state machine does not know. @throws ShoalError */
-export type Admission = (state: () => Promise<ClusterState>, commands: Command[]) => Promise<void>
+/**
+ * Checks commands against the rules that the state machine does not know, and returns the further commands
+ * that those rules require.
+ * @throws ShoalError
+ */
+export type Admission = (state: () => Promise<ClusterState>, commands: Command[]) => Promise<Command[]>
 
 /** What a transaction needs of its `ClusterPort`. */
 export interface Ledger {
@@ -221,8 +225,8 @@ async function planOf(attempt: Attempt, decide: Writes | Decide<Writes | Decisio
     for (const { writes } of takesMore ? pendingConditions(attempt.ledger) : [])
       if (writes) commands.push(...commandsOf([await writes(await stateOf(attempt))]))
     if (read && awaitsChange()) readOverwritten(read.reads.state, commands)
-    await attempt.ledger.admission?.(() => stateOf(attempt), commands)
-    return { commands, reply }
+    const required = await attempt.ledger.admission?.(() => stateOf(attempt), commands)
+    return { commands: [...commands, ...(required ?? [])], reply }
   } finally {
     attempt.isOver = true
   }

@@ -20,8 +20,7 @@ import { volumeById } from './sites.ts'
 export async function checkReferences(read: () => Promise<ClusterState>, commands: Command[]) {
   if (mutant('ReferencesUnchecked')) return
   const writes = commands.flatMap(one => (one.type === 'write_documents' ? one.writes : []))
-  const deletes = commands.some(one => deleting.includes(one.type))
-  if (!deletes && !writes.some(referencesOf)) return
+  if (!commands.some(mayDelete) && !writes.some(referencesOf)) return
   const before = await read()
   const deletions = commands.flatMap(one => deletedBy(before, one))
   const additions = writes.flatMap(one => addedBy(before, one))
@@ -48,7 +47,14 @@ export function danglingReferences(state: ClusterState): Reference[] {
 
 const deleting: Command['type'][] = ['delete_policy', 'delete_host', 'remove_backup_target']
 
-function deletedBy(state: ClusterState, command: Command): Referent[] {
+/** Returns whether `deletedBy` can find anything for a command. It reads no state. */
+export function mayDelete(command: Command): boolean {
+  if (command.type !== 'write_documents') return deleting.includes(command.type)
+  return command.writes.some(({ key, body }) => body === null && projects.nameIn(key) !== undefined)
+}
+
+/** Returns the objects that a command deletes, of the kinds that documents can refer to. */
+export function deletedBy(state: ClusterState, command: Command): Referent[] {
   switch (command.type) {
     case 'delete_policy':
       return [
@@ -82,7 +88,8 @@ function addedBy(state: ClusterState, write: DocumentWrite): Reference[] {
   return next.filter(({ to }) => !old.some(one => isSame(one.to, to)))
 }
 
-function exists(state: ClusterState, { kind, key }: Referent): boolean {
+/** Returns whether `state` has an object. */
+export function exists(state: ClusterState, { kind, key }: Referent): boolean {
   switch (kind) {
     case 'policy':
       return state.policies.some(one => one.id === key)

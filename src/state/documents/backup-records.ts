@@ -21,13 +21,13 @@ export interface TargetFindings {
 }
 
 /** What readers have found wrong in each backup target. The key is the target's name. */
-export const targetFindings = new Collection<TargetFindings>('backup-findings')
+export const targetFindings = new Collection<TargetFindings>('backup-findings').ownedBy('backup target')
 
 /** Why the last deletion of backups has freed no space in a bucket with versions, by the target's name. */
-export const keptVersions = new Collection<string>('backup-kept-versions')
+export const keptVersions = new Collection<string>('backup-kept-versions').ownedBy('backup target')
 
 /** The pinned backups as `CHAIN/SEQUENCE`, by `TARGET/VOLUME`. */
-export const backupPins = new Collection<string[]>('backup-pins')
+export const backupPins = new Collection<string[]>('backup-pins').ownedBy('backup target')
 
 /** The lineage that a restored volume continues, by the ID of the volume (docs/internals/backups.md). */
 export const inheritedLineages = new Collection<string>('backup-lineage')
@@ -36,12 +36,12 @@ export const inheritedLineages = new Collection<string>('backup-lineage')
  * For each `TARGET/VOLUME` whose name a new volume has taken over, the ID of that volume. A restore
  * would refuse its newest backup as that of another volume.
  */
-export const reusedNames = new Collection<number>('backup-reused-name')
+export const reusedNames = new Collection<number>('backup-reused-name').ownedBy('backup target')
 
 /** The last backup of each chain that a volume has under its former names, by `TARGET/VOLUME_ID`. */
 export const formerChains = new Collection<
   { volume: string; chain: string; sequence: number; snapshot: string }[]
->('backup-former-chains')
+>('backup-former-chains').ownedBy('backup target')
 
 /** The objects that a cancelled backup may have left under these `names` of its volume. Times are cluster times. */
 export interface Leftovers {
@@ -51,7 +51,7 @@ export interface Leftovers {
 }
 
 /** The leftovers that are to be deleted, by `TARGET/IDENTITY` of their snapshot. */
-export const backupLeftovers = new Collection<Leftovers>('backup-leftovers')
+export const backupLeftovers = new Collection<Leftovers>('backup-leftovers').ownedBy('backup target')
 
 /** What the upkeep of a target has done (src/services/protection/backups/targets/upkeep.ts). */
 export interface Upkeep {
@@ -67,7 +67,7 @@ export interface Upkeep {
 }
 
 /** The upkeep of each backup target. The key is the target's name. */
-export const upkeeps = new Collection<Upkeep>('backup-upkeep')
+export const upkeeps = new Collection<Upkeep>('backup-upkeep').ownedBy('backup target')
 
 /** Returns the lineage that the next backup of the volume with this ID will state. */
 export function lineageOf(state: ClusterState, id: number): string {
@@ -78,7 +78,7 @@ export function lineageOf(state: ClusterState, id: number): string {
  * The names of the targets whose periodic verification is the default one, because the operator has set none.
  * Its first pass waits for an interval, and neither a dump nor a saved configuration lists it.
  */
-export const defaultVerifications = new Collection<true>('default-verification')
+export const defaultVerifications = new Collection<true>('default-verification').ownedBy('backup target')
 
 /** What the backups of the projects take in a target (src/services/protection/backups/history/usage.ts). */
 export interface BackupUsage {
@@ -93,4 +93,4 @@ export interface BackupUsage {
 }
 
 /** The usage of each backup target. The key is the target's name. */
-export const backupUsages = new Collection<BackupUsage>('backup-usage')
+export const backupUsages = new Collection<BackupUsage>('backup-usage').ownedBy('backup target')

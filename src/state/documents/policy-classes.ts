@@ -6,7 +6,7 @@ import { Collection, withDocument, writeCommands } from '../../data/documents.ts
 import { type ClusterState, type DiskClass, type PolicyRecord, width } from '../../data/state.ts'
 
 /** The disk classes that each policy uses. The key is the policy's ID. */
-const rules = new Collection<{ rule: string }>('policy-class')
+const rules = new Collection<{ rule: string }>('policy-class').ownedBy('policy')
 
 /**
  * Returns the class rule of a policy, or null if it may use every disk. A single count follows the

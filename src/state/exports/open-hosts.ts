@@ -4,7 +4,7 @@ import type { HostRecord } from '../../data/state.ts'
 import { isFingerprint } from './tls-exports.ts'
 
 /** The hosts for which the operator has declined a secret, by name. */
-export const declinedSecrets = new Collection<true>('hosts-without-secret')
+export const declinedSecrets = new Collection<true>('hosts-without-secret').ownedBy('host')
 
 /** Returns whether a machine only has to state one of a host's initiator names in order to be admitted. */
 export function isOpenHost({ initiators, networks, chap }: Omit<HostRecord, 'name'>): boolean {

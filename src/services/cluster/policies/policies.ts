@@ -157,7 +157,7 @@ export class Policies {
     }
     const created = await this.#cluster.change(now => ({
       writes: [
-        ...(replaces === undefined ? [] : deletionOf(now, replaces)),
+        ...(replaces === undefined ? [] : [{ type: 'delete_policy', policy: replaces } as const]),
         { type: 'create_policy', policy: record },
         ...completionOf(createdId, rules, follows_disks, isAutomatic),
         ...storeClassRule(now, createdId, wanted.class),
@@ -190,7 +190,7 @@ export class Policies {
     await this.#cluster.change(state => {
       const policy = findPolicy(state, name)
       refuseUsedPolicy(state, policy)
-      return deletionOf(state, policy.id)
+      return { type: 'delete_policy', policy: policy.id }
     })
   }
 
@@ -312,16 +312,6 @@ function completionOf(
   if (hasRules(rules)) commands.push({ type: 'set_policy_placement', policy, ...unchanged, rules })
   if (follows_disks) commands.push({ type: 'set_policy_growth', policy, follows_disks })
   return commands
-}
-
-function deletionOf(state: ClusterState, policy: number): Command[] {
-  const hasLimits = policySpaceLimits.get(state, `${policy}`) !== undefined
-  const writes = hasLimits ? [policySpaceLimits.write(state, `${policy}`, undefined)] : []
-  return [
-    { type: 'delete_policy', policy },
-    ...writeCommands(writes),
-    ...storeClassRule(state, policy, null),
-  ]
 }
 
 function redundancyOf({ copies, ec }: NewPolicy): Redundancy {

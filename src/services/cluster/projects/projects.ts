@@ -149,8 +149,6 @@ export class Projects {
     return [
       ...expired.map(one => ({ type: 'revoke_api_token', name: one.name }) as const),
       projects.write(state, name, undefined),
-      projectSpaces.write(state, name, undefined),
-      projectIo.write(state, project.prefix, undefined),
       ...recordLeftovers(state, project, this.#groupsOf),
     ]
   }

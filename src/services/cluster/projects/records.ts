@@ -44,7 +44,7 @@ export interface ProjectAccount extends Pick<ProjectSpace, 'used' | 'snapshots' 
 }
 
 /** The measured space of each project. The key is the project's name. */
-export const projectSpaces = new Collection<ProjectSpace>('project-space')
+export const projectSpaces = new Collection<ProjectSpace>('project-space').ownedBy('project')
 
 /** Returns the volumes of a project that hold data, including deleted ones. They keep their prefix. */
 export function volumesOfProject(state: ClusterState, { prefix }: Project): VolumeRecord[] {

@@ -182,11 +182,7 @@ export async function deleteHost(cluster: ClusterPort, name: string): Promise<vo
         next: `for each of its volumes: shoal export set ${volumes[0]} --remove-host ${name}`,
       })
     }
-    return [
-      { type: 'delete_host', name },
-      declinedSecrets.write(state, name, undefined),
-      hostCertificateEnds.write(state, name, undefined),
-    ]
+    return { type: 'delete_host', name }
   })
 }
 

@@ -1,6 +1,7 @@
 // Records the forged and unreadable objects and the lost backups that the readers of a target find, as
 // an event and for the status. A verification by the operator drops what no longer holds.
 
+import { backupUsages } from '../../../../state/documents/backup-records.ts'
 import type { ShoalError } from '../../../../common/errors.ts'
 import type { ClusterPort } from '../../../../data/cluster-port.ts'
 import type { DocumentWrite } from '../../../../data/command.ts'
@@ -180,15 +181,13 @@ function union<T>(known: T[], found: T[]): T[] {
   return [...new Map(all.map(one => [JSON.stringify(one), one])).values()].slice(0, recordsMax)
 }
 
-/**
- * Returns the writes that delete what is on record about a target, which is removed or gets another
- * place.
- */
+/** Returns the writes that delete what is on record about the place of a target, which gets another. */
 export function forgetTarget(state: ClusterState, target: string): DocumentWrite[] {
   return [
     targetFindings.write(state, target, undefined),
     keptVersions.write(state, target, undefined),
     upkeeps.write(state, target, undefined),
+    backupUsages.write(state, target, undefined),
     ...[backupPins, reusedNames, formerChains, backupLeftovers].flatMap(collection =>
       [...collection.all(state).keys()]
         .filter(name => name.startsWith(`${target}/`))

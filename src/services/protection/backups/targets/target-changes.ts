@@ -35,8 +35,8 @@ export async function planConsequences(
     const old = find(now)
     if (hasMoved(old)) refuseLeavingExports(now, name, found)
     const isStillReused = ({ key }: { key: string }) => reused.has(reusedNames.nameIn(key))
-    // The findings on record are about another place, or about an earlier target of this name.
-    const forgotten = hasSameUrl(old)
+    // The findings on record are about another place.
+    const forgotten = !old || hasSameUrl(old)
       ? []
       : forgetTarget(now, name).filter(one => !isStillReused(one))
     return [

@@ -28,7 +28,7 @@ type Sealed = { inner: string } | TargetSecrets
 export type KeyCopies = Record<string, string>
 
 /** The copies of each target's inner key, by the target's name. */
-const innerKeys = new Collection<KeyCopies>('backup-inner-key')
+const innerKeys = new Collection<KeyCopies>('backup-inner-key').ownedBy('backup target')
 
 /** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
 const stateAgeMsMax = 60_000

@@ -198,13 +198,7 @@ export class Targets {
   async remove(name: string): Promise<void> {
     await this.#context.cluster.change(state => {
       findTarget(state, name)
-      return [
-        { type: 'remove_backup_target', name },
-        markDefault(state, name, false),
-        markDeclined(state, name, false),
-        storeCopies(state, name),
-        ...forgetTarget(state, name),
-      ]
+      return { type: 'remove_backup_target', name }
     })
     this.#buckets.delete(name)
   }

@@ -7,7 +7,7 @@ import { Collection } from '../../../../data/documents.ts'
 import type { BackupTargetRecord, ClusterState } from '../../../../data/state.ts'
 
 /** The targets for which the operator has declined a key, by name. */
-const declinedKeys = new Collection<true>('backup-key-declined')
+const declinedKeys = new Collection<true>('backup-key-declined').ownedBy('backup target')
 const findingsMax = 3
 
 /** The folder in which a target continues when it gets a key. One place never has both kinds of backups. */
