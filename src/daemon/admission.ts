@@ -3,11 +3,11 @@
 // unfinished imports, and the limits of projects.
 // They read the state within the transaction, so they also hold against requests at other peers.
 
-import { ownedDeletions } from '../state/owners.ts'
 import type { Admission } from '../data/transaction.ts'
 import { checkProjects, isLimitedByProjects } from '../services/cluster/projects/limits.ts'
 import { refuseAwaitedNames } from '../state/awaited-names.ts'
 import { refuseIfClaimed } from '../state/exports/workloads.ts'
+import { ownedDeletions } from '../state/owners.ts'
 import { checkReferences } from '../state/references.ts'
 
 /** Checks the commands of a transaction, and adds the deletion of the documents whose owners they delete. */

@@ -53,7 +53,10 @@ export type Decide<T> = (state: ClusterState) => T | Promise<T>
  * that those rules require.
  * @throws ShoalError
  */
-export type Admission = (state: () => Promise<ClusterState>, commands: Command[]) => Promise<Command[]>
+export type Admission = (
+  state: () => Promise<ClusterState>,
+  commands: Command[],
+) => Promise<Command[]>
 
 /** What a transaction needs of its `ClusterPort`. */
 export interface Ledger {

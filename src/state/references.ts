@@ -1,6 +1,7 @@
 // Keeps every reference intact (docs/internals/cluster-state.md). A collection declares the references of its
 // documents, and `recordReferences` those of the state machine's records to documents. The check runs inside
 // each transaction, so no concurrent one can add a reference to what this one deletes.
+
 import { ShoalError } from '../common/errors.ts'
 import { mutant } from '../common/mutants.ts'
 import type { Command, DocumentWrite } from '../data/command.ts'
@@ -9,6 +10,7 @@ import type { Reference, Referent } from '../data/references.ts'
 import { type ClusterState, type PeerRecord, policyName } from '../data/state.ts'
 import { backupJobs, queueOfJob } from './backup-queue.ts'
 import { projectLookup, projects } from './documents/projects.ts'
+import { destinationNames, taskRecords } from './documents/tasks.ts'
 import { volumeWithId } from './lookups.ts'
 import { volumeById } from './sites.ts'
 
@@ -114,7 +116,11 @@ function holdersOf(before: ClusterState, after: ClusterState, referent: Referent
 
 /** The references of the state machine's records that it does not check itself, by what they refer to. */
 const recordReferences: Partial<Record<Referent['kind'], (state: ClusterState) => Reference[]>> = {
-  project: state => [...tokenReferences(state), ...grantReferences(state)],
+  project: state => [
+    ...tokenReferences(state),
+    ...grantReferences(state),
+    ...taskReferences(state),
+  ],
   'backup target': state =>
     backupJobs(state)
       .filter(job => !job.current && queueOfJob(state, job).length > 0)
@@ -158,6 +164,19 @@ function grantReferences(state: ClusterState): Reference[] {
       })),
     ]
     return holders.map(one => ({ to: { kind: 'project', key: name } as const, holder: () => one }))
+  })
+}
+
+/** A task would write into a later project that has the prefix. */
+function taskReferences(state: ClusterState): Reference[] {
+  if (mutant('TaskOutlivesProject')) return []
+  const projectOf = projectLookup(state)
+  return [...taskRecords.all(state).values()].flatMap(record => {
+    const { id, title } = record
+    const holder = () => ({ name: title, next: `wait for it, or: shoal task cancel ${id}` })
+    return destinationNames(record)
+      .flatMap(name => projectOf(name) ?? [])
+      .map(({ name }): Reference => ({ to: { kind: 'project', key: name }, holder }))
   })
 }
 

@@ -34,6 +34,11 @@ export function formatTask(task: Task, limits: Limits | null): string {
   const { applied, unfinished } = task.result ?? {}
   if (Array.isArray(applied)) fields.push(['applied', applied.join(', ') || 'nothing'])
   if (unfinished) fields.push(['stopped within', String(unfinished)])
+  for (const part of ['deleted', 'left']) {
+    const names = task.result?.[part]
+    if (Array.isArray(names))
+      fields.push([part, formatNames(names, task.result?.[`${part}_count`])])
+  }
   if (task.ended_at) fields.push(['ended', task.ended_at])
   if (limits) fields.push(['limits', formatLimits(limits)])
   return renderFields(fields)
@@ -47,6 +52,12 @@ export function formatLimits(limits: Limits): string {
     one => one !== '',
   )
   return [counts, ...rates].join('; ')
+}
+
+/** Lists the first `names` of `count` objects. */
+function formatNames(names: string[], count: unknown): string {
+  const more = Number(count) - names.length
+  return [...names, ...(more > 0 ? [`${more} more`] : [])].join(', ') || 'nothing'
 }
 
 function formatRate(level: string, rate: number): string {

@@ -4,10 +4,7 @@ import type { Services } from '../../api/services.ts'
 import { systemRandom } from '../../common/random.ts'
 import type { Caller } from '../../common/roles.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import {
-  projectRemovalTask,
-  type RemovalContext,
-} from '../../services/cluster/projects/removal-task.ts'
+import type { RemovalContext } from '../../services/cluster/projects/removal-task.ts'
 import { ProjectRemovals } from '../../services/cluster/projects/removals.ts'
 import { DiskReplacements } from '../../services/cluster/replacement/disk-replacements.ts'
 import { diskReplacementTask } from '../../services/cluster/replacement/disk-task.ts'
@@ -21,13 +18,15 @@ import { TaskControl } from '../../services/cluster/tasks/task-control.ts'
 import { type TaskView, taskView } from '../../services/cluster/tasks/task-view.ts'
 
 import { Secrets } from '../../services/credentials/secrets.ts'
-import { deleteProjectBackups } from '../../services/protection/backups/project-backups.ts'
+import {
+  checkTargets,
+  deleteProjectBackups,
+} from '../../services/protection/backups/project-backups.ts'
 import { restoreTask } from '../../services/protection/backups/restoring/restore-task.ts'
 import { backupTask } from '../../services/protection/backups/writing/backup-task.ts'
 import type { ProtectionTasks } from '../../services/protection/tasks.ts'
 import type { TaskKind } from '../../services/tasks/task-kind.ts'
 import { TaskRunner } from '../../services/tasks/task-runner.ts'
-import { importTask } from '../../services/volume/imports/import-task.ts'
 import { Imports } from '../../services/volume/imports/imports.ts'
 import { Workspaces } from '../../services/volume/imports/workspaces.ts'
 import { ClusterFileService } from '../cluster-files/cluster-files.ts'
@@ -72,16 +71,18 @@ export function taskServices(init: ServicesInit, parts: Parts) {
     socketPath: paths.nbdSocket,
   }
   const clusterFiles = new ClusterFileService(cluster, new Secrets(cluster, paths), selfId)
+  const imports = new Imports(forImports, selfId)
+  const projectRemovals = new ProjectRemovals(removalContext(cluster, parts), selfId)
   const kinds = [
     clusterFiles.taskKind,
     diskReplacementTask(forDisks),
     peerReplacementTask(parts.replacements),
-    importTask(forImports),
+    imports.kind,
     parts.peerTrials.kind,
     backupTask(init),
     restoreTask({ cluster, start: wanted => sites.restores.start(wanted) }),
     sites.targetRestores.kind,
-    projectRemovalTask(removalContext(cluster, parts)),
+    projectRemovals.kind,
   ] as unknown as TaskKind[]
   const recorded = new RecordedTasks(cluster, kinds)
   const controlled = { ...parts, protection: sites.tasks, recorded }
@@ -91,9 +92,9 @@ export function taskServices(init: ServicesInit, parts: Parts) {
     tasks: list,
     taskControl: new TaskControl(cluster, { ...controlled, list, runningScrubs }),
     diskReplacements: new DiskReplacements(forDisks, placement),
-    imports: new Imports(forImports, selfId),
+    imports,
     clusterFiles,
-    projectRemovals: new ProjectRemovals(cluster, selfId),
+    projectRemovals,
     recordedTasks: recorded,
     taskRunner: new TaskRunner({ cluster, clock, loops, selfId, kinds }),
   }
@@ -124,6 +125,7 @@ function removalContext(cluster: ClusterPort, parts: Parts): RemovalContext {
       releases.release(volume, { peer, force: true }, daemon, signal),
     cancelJobs: volume => sites.backups.cancel(volume),
     deleteHost: name => iscsi.deleteHost(name),
+    checkTargets: async () => checkTargets(await cluster.state(), sites.targets),
     deleteBackups: (...args) =>
       deleteProjectBackups({ cluster, targets: sites.targets, backups: sites.stored }, ...args),
   }

@@ -13,6 +13,8 @@ import type { ClusterState } from '../../data/state.ts'
 import { checkPlannedVolumes } from '../../services/cluster/projects/planned-limits.ts'
 import type { Secrets } from '../../services/credentials/secrets.ts'
 import type { RunningTask, TaskKind } from '../../services/tasks/task-kind.ts'
+import { projects } from '../../state/documents/projects.ts'
+import { destinationsOf } from '../../state/documents/task-destinations.ts'
 import {
   endTask,
   newTaskId,
@@ -98,7 +100,8 @@ export class ClusterFileService implements ClusterFiles {
    *   with `data.risks` and `data.confirm`; the errors of planning.
    */
   async apply(caller: Caller, request: FileRequest): Promise<FilePlan> {
-    refuseSecondRun(await this.#cluster.state(), caller)
+    const arrival = await this.#cluster.state()
+    refuseSecondRun(arrival, caller)
     const planned = await this.#plan(caller, request)
     const plan = await planned.describe({ needsForecast: false })
     if (plan.changes.length === 0) return plan
@@ -109,7 +112,9 @@ export class ClusterFileService implements ClusterFiles {
     const { risks: _, ...kept } = request
     const writesOfFile = await fileWrites(this.#secrets, id, { caller, request: kept, accepted })
     const data: Application = { sender: caller.user ?? `token ${caller.token}` }
-    const task = { id, kind: 'apply', title: 'the application of a cluster file', data }
+    const title = 'the application of a cluster file'
+    const destinations = destinationsOf(arrival, changedNames(arrival, planned.changes, caller))
+    const task = { id, kind: this.taskKind, title, data, destinations }
     await this.#cluster.change(state => {
       refuseSecondRun(state, caller)
       const start = startTask(state, { ...task, peer: this.#selfId()!, prefix: caller.prefix })
@@ -182,12 +187,24 @@ function partialResult({ total = 0, made = 0, applied = [], unfinished }: Applic
   return { made, total, applied, ...(unfinished && { unfinished }) }
 }
 
+/** Returns the names that a file writes to. A project that it deletes is left out, or its own task would keep it. */
+function changedNames(state: ClusterState, changes: Change[], { prefix }: Caller): string[] {
+  const prefixOf = ({ name }: Change) => projects.get(state, name)?.prefix ?? name
+  const deleted = changes
+    .filter(one => one.kind === 'project' && one.action === 'delete')
+    .map(prefixOf)
+  const names = changes.map(one => (one.kind === 'project' ? prefixOf(one) : one.name))
+  const kept = names.filter(name => !deleted.some(one => name.startsWith(one)))
+  // A tenant's task acts with the rights of its token, whatever it changes.
+  return prefix === null ? kept : [prefix, ...kept.filter(name => name.startsWith(prefix))]
+}
+
 /** A token with a prefix can change no project, and must not learn the limits of another. */
 function checkProjectLimits(state: ClusterState, changes: Change[], { prefix }: Caller): void {
-  const projects = prefix === null ? changes.flatMap(one => one.project ?? []) : []
+  const limits = prefix === null ? changes.flatMap(one => one.project ?? []) : []
   const volumes = changes.flatMap(one => one.volume ?? [])
   const own = volumes.filter(one => one.name.startsWith(prefix ?? ''))
-  checkPlannedVolumes(state, projects, own)
+  checkPlannedVolumes(state, limits, own)
 }
 
 /** Two files at once would leave a mixture. A tenant waits only for its own, so it cannot block others. */

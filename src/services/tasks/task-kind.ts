@@ -21,7 +21,7 @@ export interface TaskKind<Data = never> {
   /** Returns what a finished task has produced. */
   result?: (data: Data) => Record<string, unknown>
   /** Returns what a task that has failed or was cancelled leaves behind, if it is not undone entirely. */
-  partialResult?: (data: Data) => Record<string, unknown>
+  partialResult?: (data: Data, state: ClusterState) => Record<string, unknown>
   /** Deletes this peer's files of all tasks of this kind, except those with the IDs `running`. */
   tidy?: (running: readonly string[]) => Promise<void>
 }
@@ -33,6 +33,13 @@ export interface TaskKind<Data = never> {
 export interface Step<Data> {
   /** Says what the step does, such as "copying the image". */
   title: string
+  /**
+   * Refuses a task that would fail at this step. `startTask` runs the checks of all steps, also for a dry run.
+   * @throws ShoalError
+   */
+  check?: (state: ClusterState, data: Data) => void
+  /** Like `check`, for what the cluster state does not show. A request runs these with `probeSteps`. */
+  probe?: (data: Data) => Promise<unknown>
   /** Returns the ID of the only peer that can run the step. */
   peer?: (data: Data) => number
   /** Returns what the step still waits for, or undefined if it may run. */
@@ -69,6 +76,11 @@ export interface RunningTask<Data> {
    * undone. Otherwise the step is complete when `run` returns.
    */
   complete: (state: ClusterState, changes?: Partial<Data>) => Write[]
+}
+
+/** Runs the probes of all steps. Call it before the transaction that starts the task, and for a dry run. */
+export async function probeSteps<Data>({ steps }: TaskKind<Data>, data: Data): Promise<void> {
+  for (const { probe } of steps) await probe?.(data)
 }
 
 /** Thrown by a step whose work another command has abandoned. The task then ends as `cancelled`. */

@@ -43,7 +43,8 @@ export function afterStep(state: ClusterState, { record, kind }: Task): Write[] 
   const { progress: _, error: __, ...kept } = record
   const step = record.step + (record.ending ? -1 : 1)
   if (kind.steps[step]) return [taskRecords.write(state, record.id, { ...kept, step })]
-  const result = (record.ending ? kind.partialResult : kind.result)?.(record.data as never)
+  const data = record.data as never
+  const result = record.ending ? kind.partialResult?.(data, state) : kind.result?.(data)
   return endTask(state, record, { state: 'done', ...record.ending, ...(result && { result }) })
 }
 

@@ -176,7 +176,7 @@ function checkClones(state: ClusterState, source: string, request: Request): num
   // A clone of an image gets the policy of its project, and one within a project that of its source.
   const isOfImage = projectOf(names[0]!) !== projectOf(volume.name)
   const wanted = request.policy ?? (isOfImage ? projectPolicyOf(state, names[0]!) : null)
-  const policy = wanted === null ? volume.policy : choosePolicy(state, wanted).id
+  const policy = wanted === null ? volume.policy : choosePolicy(state, wanted, names[0]!).id
   const encrypt = request.encrypt || isEncrypted(volume)
   checkNewSettings(
     state,

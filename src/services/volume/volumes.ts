@@ -412,7 +412,7 @@ export function checkSize(size: number, blockSize: number): number {
  * Returns the policy `wanted`, or else the default one for a new `volume` of that name.
  * @throws ShoalError `not_found`.
  */
-export function choosePolicy(state: ClusterState, wanted: string | null, volume = '') {
+export function choosePolicy(state: ClusterState, wanted: string | null, volume: string) {
   const name = wanted ?? projectPolicyOf(state, volume) ?? defaults.policyName
   const policy = state.policies.find(one => one.name === name)
   if (policy) return policy

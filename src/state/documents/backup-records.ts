@@ -21,7 +21,9 @@ export interface TargetFindings {
 }
 
 /** What readers have found wrong in each backup target. The key is the target's name. */
-export const targetFindings = new Collection<TargetFindings>('backup-findings').ownedBy('backup target')
+export const targetFindings = new Collection<TargetFindings>('backup-findings').ownedBy(
+  'backup target',
+)
 
 /** Why the last deletion of backups has freed no space in a bucket with versions, by the target's name. */
 export const keptVersions = new Collection<string>('backup-kept-versions').ownedBy('backup target')
@@ -51,7 +53,9 @@ export interface Leftovers {
 }
 
 /** The leftovers that are to be deleted, by `TARGET/IDENTITY` of their snapshot. */
-export const backupLeftovers = new Collection<Leftovers>('backup-leftovers').ownedBy('backup target')
+export const backupLeftovers = new Collection<Leftovers>('backup-leftovers').ownedBy(
+  'backup target',
+)
 
 /** What the upkeep of a target has done (src/services/protection/backups/targets/upkeep.ts). */
 export interface Upkeep {
@@ -78,7 +82,9 @@ export function lineageOf(state: ClusterState, id: number): string {
  * The names of the targets whose periodic verification is the default one, because the operator has set none.
  * Its first pass waits for an interval, and neither a dump nor a saved configuration lists it.
  */
-export const defaultVerifications = new Collection<true>('default-verification').ownedBy('backup target')
+export const defaultVerifications = new Collection<true>('default-verification').ownedBy(
+  'backup target',
+)
 
 /** What the backups of the projects take in a target (src/services/protection/backups/history/usage.ts). */
 export interface BackupUsage {

@@ -9,4 +9,6 @@ export const ownCertificateEnds = new Collection<number>('own-certificate-end')
  * When each host's certificates expire, as far as that is known. The key is the host's name, and
  * the value maps fingerprints to times.
  */
-export const hostCertificateEnds = new Collection<Record<string, number>>('host-certificate-end').ownedBy('host')
+export const hostCertificateEnds = new Collection<Record<string, number>>(
+  'host-certificate-end',
+).ownedBy('host')

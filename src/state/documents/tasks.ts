@@ -8,7 +8,8 @@ import type { DocumentWrite } from '../../data/command.ts'
 import { Collection } from '../../data/documents.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { Write } from '../../data/transaction.ts'
-import { projectLookup } from './projects.ts'
+import { type Project, projectLookup } from './projects.ts'
+import { type Destination, reachOf, refuseLostProjects } from './task-destinations.ts'
 
 /** The longest text in an error of a task, in characters. */
 const textLengthMax = 1_000
@@ -38,6 +39,8 @@ export interface TaskRecord<Data = unknown> extends TaskHeader {
   step: number
   /** The ID of the peer that runs it. */
   peer: number
+  /** The names of its destinations. A record of release 3.0 lacks them. */
+  destinations?: string[]
   /** Set if a schedule has started it. No request waits for it, so it leaves no outcome. */
   is_automatic?: true
   /** Set once the task is being undone: how it will end. */
@@ -78,9 +81,13 @@ export const taskOutcomes = new Collection<TaskOutcome>('task-outcome')
 
 /** What a request states about the task that it starts. */
 export interface NewTask<Data>
-  extends Pick<TaskRecord<Data>, 'kind' | 'title' | 'data' | 'peer' | 'is_automatic'> {
+  extends Pick<TaskRecord<Data>, 'title' | 'data' | 'peer' | 'is_automatic'> {
   /** The ID, from `newTaskId`. */
   id: string
+  /** Its `TaskKind`. The name alone will do if no step has a check. */
+  kind: { name: string; steps?: readonly { check?: (state: ClusterState, data: Data) => void }[] }
+  /** What it will write to by name, from `destinationsOf`. Objects that it knows by their IDs need no entry. */
+  destinations: readonly Destination[]
   /** The position of its first step, if the request commits the work of the earlier ones. */
   step?: number
   /** The prefix to which the caller is limited. */
@@ -97,17 +104,48 @@ export function taskName(id: string): string {
   return id.replace(/~[0-9a-f]{12}$/, '')
 }
 
-/** Returns the write that starts a task. Commit it together with the checks of the request. */
+/**
+ * Runs the checks of all steps, and returns the write that starts a task. A dry run calls it too, and drops
+ * the write.
+ * @throws The errors of the checks; ShoalError `conflict` if the project of a destination has been deleted.
+ */
 export function startTask<Data>(state: ClusterState, wanted: NewTask<Data>): DocumentWrite {
-  const { prefix, step = 0, ...task } = wanted
+  const { prefix, step = 0, kind, destinations, ...task } = wanted
+  refuseLostProjects(state, destinations)
+  for (const { check } of kind.steps?.slice(step) ?? []) check?.(state, task.data)
   const owner = typeof prefix === 'string' && {
     owner: { prefix, project: projectId(state, prefix) },
   }
   return taskRecords.write(state, task.id, {
     ...task,
     ...owner,
+    kind: kind.name,
+    destinations: destinations.map(one => one.name),
     started_ms: state.time_ms,
     step,
+  })
+}
+
+/** Returns the write that makes a task undo its steps, unless it does so already. */
+export function cancelTask(state: ClusterState, record: TaskRecord): DocumentWrite[] {
+  if (record.ending) return []
+  const { progress: _, error: __, ...kept } = record
+  return [taskRecords.write(state, record.id, { ...kept, ending: { state: 'cancelled' } })]
+}
+
+/** Returns the names of a task's destinations. Without any on record, a tenant's task has its prefix. */
+export function destinationNames({ destinations, owner }: TaskRecord): string[] {
+  return destinations ?? (owner ? [owner.prefix] : [])
+}
+
+/** Returns the unfinished tasks that have a destination in a project. Some reach `also` outside it. */
+export function tasksWritingInto(
+  state: ClusterState,
+  project: Project,
+): { record: TaskRecord; reach: 'only' | 'also' }[] {
+  return [...taskRecords.all(state).values()].flatMap(record => {
+    const reach = reachOf(destinationNames(record), project)
+    return reach === 'none' ? [] : { record, reach }
   })
 }
 

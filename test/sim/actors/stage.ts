@@ -9,7 +9,7 @@ import { reservedVolumes } from '../../../src/state/sites.ts'
 import type { Dice } from '../../helpers/dice.ts'
 import { Ledger } from '../checks/ledger.ts'
 import { checkNoneDangles } from '../checks/references.ts'
-import { checkRestoreOutcome } from '../checks/tasks.ts'
+import { checkNoTaskOutlivesProject, checkRestoreOutcome } from '../checks/tasks.ts'
 import type { Feature, Plan } from '../plan.ts'
 import { type Input, send } from '../world/api.ts'
 import { Cluster } from '../world/cluster.ts'
@@ -79,6 +79,7 @@ export class Stage {
     cluster.observers.push(commit => this.ledger.follow(cluster, commit))
     cluster.observers.push(({ after }) => checkNoneDangles(this.world, after))
     cluster.observers.push(commit => checkRestoreOutcome(this.world, commit))
+    cluster.observers.push(commit => checkNoTaskOutlivesProject(this.world, commit))
     return cluster
   }
 

@@ -1,7 +1,10 @@
 // Checks that the outcome of each task of a backup or a restore is true, and that no task is left over.
+
 import { isRecycled } from '../../../src/data/state.ts'
+import type { RestoreRequest } from '../../../src/services/protection/backups/restoring/restore-task.ts'
 import { backupsOfTask } from '../../../src/state/backup-queue.ts'
-import { taskOutcomes, taskRecords } from '../../../src/state/documents/tasks.ts'
+import { projects } from '../../../src/state/documents/projects.ts'
+import { taskOutcomes, taskRecords, tasksOfKind } from '../../../src/state/documents/tasks.ts'
 import { volumeById } from '../../../src/state/sites.ts'
 import { type Cluster, type Commit, completedRestores } from '../world/cluster.ts'
 import type { Referee } from '../world/world.ts'
@@ -20,6 +23,17 @@ export function checkRestoreOutcome(referee: Referee, commit: Commit): void {
     const wanted = completed.every(({ missing }) => missing.length === 0) ? 'done' : 'failed'
     if (taskOutcomes.get(after, id)?.state !== wanted)
       referee.fail('task-outcome', `the outcome of ${id} does not match its restore`)
+  }
+}
+
+/** Checks that no restore outlives the project of one of its volumes. */
+export function checkNoTaskOutlivesProject(referee: Referee, { before, after }: Commit): void {
+  if (before.documents === after.documents) return
+  for (const { name, prefix } of projects.all(before).values()) {
+    if (projects.get(after, name)) continue
+    for (const { id, data } of tasksOfKind<RestoreRequest>(after, 'restore'))
+      if (data.members.some(([, volume]) => volume.startsWith(prefix)))
+        referee.fail('task-project', `${id} has outlived project ${name}`)
   }
 }
 

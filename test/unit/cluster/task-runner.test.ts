@@ -55,9 +55,10 @@ const kind: TaskKind = {
 async function start(peer = 1, prefix?: string): Promise<string> {
   const task = {
     id: newTaskId('marks'),
-    kind: kind.name,
+    kind,
     title: 'the marks',
-    data: {},
+    data: {} as never,
+    destinations: [],
     peer,
     prefix,
   }

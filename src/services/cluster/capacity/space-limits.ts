@@ -28,7 +28,9 @@ export interface SpaceLimits {
 /** The space limits of each volume. The key is the volume's ID. */
 export const volumeSpaceLimits = new Collection<SpaceLimits>('volume-space-limits')
 /** The space limits of each policy. The key is the policy's ID. */
-export const policySpaceLimits = new Collection<SpaceLimits>('policy-space-limits').ownedBy('policy')
+export const policySpaceLimits = new Collection<SpaceLimits>('policy-space-limits').ownedBy(
+  'policy',
+)
 
 /** A volume whose snapshots hold too much. Sizes are bytes. */
 export interface Excess {

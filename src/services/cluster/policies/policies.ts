@@ -11,7 +11,6 @@ import { type PolicySettings, policySettings } from '../../../common/settings/po
 import { pickSettings } from '../../../common/settings/table.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { Command, NewPolicyRecord, PgMembers } from '../../../data/command.ts'
-import { writeCommands } from '../../../data/documents.ts'
 import {
   type ClusterState,
   type FailureDomain,
@@ -29,7 +28,6 @@ import {
 } from '../../../state/documents/policy-classes.ts'
 import { findPolicy } from '../../../state/lookups.ts'
 import { effectivePolicyState } from '../blocked-io.ts'
-import { policySpaceLimits } from '../capacity/space-limits.ts'
 import { findPeer } from '../membership/peers.ts'
 import { checkZone } from '../membership/zones.ts'
 import { refuseShortPolicy, rethrowPlacementError } from '../placement-errors.ts'

@@ -1,20 +1,30 @@
 // Checks a request to remove a project with everything in it, says what that would destroy, and starts the
 // task (removal-task.ts).
+
 import { hash } from 'node:crypto'
 import { type Consequences, requireConfirmation } from '../../../common/confirmation.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import { type ClusterState, isIntact, peerName, snapshotsOf } from '../../../data/state.ts'
+import { type ClusterState, isIntact } from '../../../data/state.ts'
 import { projectIo } from '../../../state/documents/project-io.ts'
 import { findProject, type Project } from '../../../state/documents/projects.ts'
-import { newTaskId, startTask, tasksOfKind } from '../../../state/documents/tasks.ts'
-import { isWorkload, serviceCommand, serviceTitle } from '../../../state/exports/services.ts'
-import { isShare } from '../../../state/exports/workloads.ts'
-import { isLocked } from '../../../state/locks.ts'
+import {
+  cancelTask,
+  newTaskId,
+  startTask,
+  tasksOfKind,
+  tasksWritingInto,
+} from '../../../state/documents/tasks.ts'
 import { formerNamesOf } from '../../../state/schedules/obligations.ts'
-import { contentsOf, dependentClones, hasGrant, servicesOf } from './contents.ts'
+import { probeSteps, type TaskKind } from '../../tasks/task-kind.ts'
+import { contentsOf, dependentClones } from './contents.ts'
 import { volumesOfProject } from './records.ts'
-import type { ProjectRemoval } from './removal-task.ts'
+import {
+  inventoryOf,
+  type ProjectRemoval,
+  projectRemovalTask,
+  type RemovalContext,
+} from './removal-task.ts'
 
 /** A request to remove a project. `confirm` must be the project's name. */
 export interface RemovalRequest {
@@ -27,25 +37,37 @@ export interface RemovalRequest {
 
 /** The service that starts the removal of projects. */
 export class ProjectRemovals {
+  readonly kind: TaskKind<ProjectRemoval>
   readonly #cluster: ClusterPort
   readonly #selfId: () => number | null
 
-  constructor(cluster: ClusterPort, selfId: () => number | null) {
-    this.#cluster = cluster
+  constructor(context: RemovalContext, selfId: () => number | null) {
+    this.kind = projectRemovalTask(context)
+    this.#cluster = context.cluster
     this.#selfId = selfId
   }
 
   /**
-   * Suspends a project and starts its removal. The ID of the task is null for a dry run.
+   * Suspends a project, cancels the tasks that write into it, and starts its removal. The ID of the task is
+   * null for a dry run.
    * @throws ShoalError `not_found`; `confirmation_required`; `busy` or `refused` for an object that the
    *   operator must end first; `conflict` if the project no longer matches the accepted plan.
    */
-  begin(name: string, request: RemovalRequest) {
+  async begin(name: string, request: RemovalRequest) {
     const { with_backups = false } = request
     const id = newTaskId(`remove-${name}`)
+    await probeSteps(this.kind, dataOf(await this.#cluster.state(), name, with_backups))
     return this.#cluster.change(state => {
       const project = findProject(state, name)
-      refuseObstacles(state, project)
+      refuseIfRemoving(state, name)
+      const start = startTask(state, {
+        id,
+        kind: this.kind,
+        title: `the removal of project ${name}`,
+        data: dataOf(state, name, with_backups),
+        peer: this.#selfId()!,
+        destinations: [],
+      })
       const consequences = {
         effects: effectsOf(state, project, with_backups),
         confirmation: name,
@@ -54,19 +76,24 @@ export class ProjectRemovals {
       const reply = () => ({ task: request.dry_run ? null : id, plan, ...consequences })
       if (request.dry_run) return { writes: [], reply }
       requireConfirmation(consequences, request.confirm)
-      const renamed = volumesOfProject(state, project)
-        .filter(one => formerNamesOf(state, one.id, one.name).length > 0)
-        .map(one => one.id)
       const { prefix } = project
-      const data: ProjectRemoval = { name, prefix, with_backups, renamed }
-      const task = { id, kind: 'remove_project', title: `the removal of project ${name}`, data }
       const writes = [
         projectIo.write(state, prefix, { ...projectIo.get(state, prefix), suspended: true }),
-        startTask(state, { ...task, peer: this.#selfId()! }),
+        ...tasksWritingInto(state, project).flatMap(({ record }) => cancelTask(state, record)),
+        start,
       ]
       return { writes, reply }
     })
   }
+}
+
+function dataOf(state: ClusterState, name: string, with_backups: boolean): ProjectRemoval {
+  const project = findProject(state, name)
+  const renamed = volumesOfProject(state, project)
+    .filter(one => formerNamesOf(state, one.id, one.name).length > 0)
+    .map(one => one.id)
+  const inventory = inventoryOf(state, project)
+  return { name, prefix: project.prefix, with_backups, renamed, inventory }
 }
 
 /** Refuses a change of a project that is being removed. @throws ShoalError `busy`. */
@@ -79,60 +106,6 @@ export function refuseIfRemoving(state: ClusterState, name: string): void {
     next: `shoal task show ${running.id}`,
     data: { task: running.id },
   })
-}
-
-/** Refuses to start while a project has something that the task may not end, so that it deletes nothing. */
-function refuseObstacles(state: ClusterState, project: Project): void {
-  const refuse = (code: 'busy' | 'refused', message: string, next: string) => {
-    throw new ShoalError(code, message, { why: 'nothing was deleted', next })
-  }
-  refuseIfRemoving(state, project.name)
-  const [mirror] = contentsOf(state, project, []).mirrors
-  if (mirror)
-    refuse('busy', `mirror ${mirror} has a volume of the project`, `shoal mirror delete ${mirror}`)
-  const services = servicesOf(state, project)
-  for (const service of services.filter(one => isWorkload(one) && !isShare(one)))
-    refuse(
-      'busy',
-      `${serviceTitle(state, service)} uses a volume of the project`,
-      serviceCommand(state, service, 'delete'),
-    )
-  const volumes = volumesOfProject(state, project)
-  const readers = state.readers.filter(one => one.name.startsWith(project.prefix))
-  for (const { id, name, attachments } of [...volumes, ...readers]) {
-    const device = attachments.find(one => one.via !== 'export')
-    if (!device || services.some(one => one.volume === id)) continue
-    const peer = peerName(state, device.peer)
-    refuse(
-      'busy',
-      `${name} is attached on ${peer}`,
-      `stop what uses it; then on ${peer}: shoal detach ${name}`,
-    )
-  }
-  for (const volume of volumes) {
-    const { name } = volume
-    if (volume.protected)
-      refuse(
-        'refused',
-        `${name} is protected from deletion`,
-        `shoal volume set ${name} --no-protect`,
-      )
-    const locked = snapshotsOf(volume).find(one => isLocked(one, state.time_ms))
-    if (locked)
-      refuse(
-        'refused',
-        `${name}@${locked.name} is locked`,
-        `until its lock ends: shoal project suspend ${project.name}`,
-      )
-  }
-  const isOpen = (one: ClusterState['tokens'][number]) =>
-    one.used_by === null && one.expires_ms > state.time_ms
-  if (state.tokens.some(one => isOpen(one) && hasGrant(one, project)))
-    refuse(
-      'busy',
-      'a join token grants the project',
-      'revoke that token: shoal cluster token --list',
-    )
 }
 
 /**
@@ -160,6 +133,10 @@ function effectsOf(state: ClusterState, project: Project, withBackups: boolean):
     return names.length > 0 ? [`${what} ${names.slice(0, 5).join(', ')}${more}`] : []
   }
   return [
+    ...listed(
+      'cancel',
+      tasksWritingInto(state, project).map(({ record }) => record.title),
+    ),
     ...listed('cut off the clients of', contents.in_use),
     ...listed('permanently destroy, with their snapshots,', [
       ...contents.volumes,

@@ -49,7 +49,14 @@ export class DiskReplacements {
     await cluster.change(state => {
       this.#check(state, id)
       const title = `the replacement of disk ${id}`
-      return startTask(state, { id: task, kind: 'replace_disk', title, data, peer: data.peer })
+      return startTask(state, {
+        id: task,
+        kind: { name: 'replace_disk' },
+        title,
+        data,
+        peer: data.peer,
+        destinations: [],
+      })
     })
     return { ...plan, task }
   }

@@ -75,7 +75,8 @@ export class Replacements {
       const title = `the replacement of ${name}`
       const record = {
         id,
-        kind: 'replace',
+        kind: { name: 'replace' },
+        destinations: [],
         title,
         data: { old },
         peer: findPeer(state, successor).id,

@@ -6,9 +6,9 @@ import type { Caller } from '../../../common/roles.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import {
+  cancelTask,
   isVisibleWith,
   type TaskOutcome,
-  type TaskRecord,
   taskName,
   taskOutcomes,
   taskRecords,
@@ -86,12 +86,7 @@ export class RecordedTasks {
       }
       if (record.ending) return { writes: [], reply: () => 'it is being undone already' }
       const effect = kind.cancellation(state, record.data as never)
-      const { progress: _, error: __, ...kept } = record
-      const cancelled: TaskRecord = { ...kept, ending: { state: 'cancelled' } }
-      return {
-        writes: isDryRun ? [] : taskRecords.write(state, id, cancelled),
-        reply: () => effect,
-      }
+      return { writes: isDryRun ? [] : cancelTask(state, record), reply: () => effect }
     })
   }
 

@@ -68,7 +68,14 @@ export class PeerTrials {
       const service = serviceOf(state, volume)
       if (!service) throw new ShoalError('not_found', 'the service has been deleted meanwhile')
       const title = `adding peers to ${serviceTitle(state, service)}`
-      const task = { id, kind: this.kind.name, title, data: trial, peer: this.#selfId()! }
+      const task = {
+        id,
+        kind: this.kind,
+        title,
+        data: trial,
+        peer: this.#selfId()!,
+        destinations: [],
+      }
       return [...withPeers(state, trial, added), startTask(state, task)]
     }
     const end = (state: ClusterState, ending: Ending) => {

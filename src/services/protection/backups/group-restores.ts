@@ -4,6 +4,7 @@
 import { ShoalError } from '../../../common/errors.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
 import { idleJob } from '../../../state/backup-queue.ts'
+import { destinationsOf } from '../../../state/documents/task-destinations.ts'
 import { startTask, taskOutcomes, taskRecords } from '../../../state/documents/tasks.ts'
 import { backupSchedulesIn } from '../../../state/schedules/records.ts'
 import type { SiteContext } from '../jobs/job.ts'
@@ -140,11 +141,19 @@ export class GroupRestores {
   /** Checks each restore into a new volume, and waits until a task has started them all. */
   async #startEach(options: RestoreOptions, members: { volume: string; name: string }[]) {
     const { cluster, selfId } = this.#context
+    const destinations = destinationsOf(
+      await cluster.state(),
+      members.map(one => one.name),
+    )
     const views: RestoreView[] = []
     for (const member of members)
       views.push(await this.#parts.restores.start({ ...options, ...member, dry_run: true }))
     const pairs = members.map(({ volume, name }): [string, string] => [volume, name])
-    const task = newRestoreTask(pairs, { peer: selfId()!, prefix: options.prefix }, options)
+    const task = newRestoreTask(
+      pairs,
+      { peer: selfId()!, prefix: options.prefix, destinations },
+      options,
+    )
     await cluster.change(state => {
       return startTask(state, task)
     })

@@ -93,7 +93,11 @@ export class GroupRollbacks {
       views.push({ ...checked, snapshot: `${volume.name}@${savedName}` })
     }
     const pairs = members.map(({ volume, name }): [string, string] => [volume, name])
-    const task = newRestoreTask(pairs, { peer: this.#context.selfId()!, prefix: common.prefix })
+    const task = newRestoreTask(pairs, {
+      peer: this.#context.selfId()!,
+      prefix: common.prefix,
+      destinations: [],
+    })
     return cluster.change(state => {
       const links = commands.map(({ volume }, member) =>
         linkRestore(state, volume, { task: task.id, member }),

@@ -1,6 +1,10 @@
 // Deletes the backups of a project that is being removed, after its volumes. It goes through
 // `StoredBackups.delete`, so locks, pins and the backups of other clones keep what they need.
+
+import { isOutage } from '../../../common/errors.ts'
+import type { BackupTargetRecord, ClusterState } from '../../../data/state.ts'
 import { type Project, projectKey } from '../../../state/documents/projects.ts'
+import { forEachEntry } from '../../tasks/entries.ts'
 import type { SiteContext } from '../jobs/job.ts'
 import type { Archive } from './format/archive.ts'
 import type { Entry } from './format/catalog.ts'
@@ -33,31 +37,46 @@ export async function deleteProjectBackups(
     return !one.manifest.project && renamed.includes(one.manifest.volume_id ?? 0)
   }
   let kept = 0
-  for (const { name: target, as_of_ms } of state.sites.targets) {
-    // Such a target shows a past time, and cannot be changed.
-    if (typeof as_of_ms === 'number') continue
+  await forEachEntry(changeableTargets(state), signal, async ({ name: target }) => {
     const archive = await targets.open(target)
     const all = Map.groupBy(await archive.backups(null), one => `${one.volume}/${one.chain}`)
     // The chain of a clone is newer than that of its image, which must outlast it.
     const own = [...all.values()]
       .filter(members => members.some(isOwn))
       .sort(([one], [other]) => other!.chain.localeCompare(one!.chain))
+      .map(members => ({
+        name: `${target}/${members[0]!.volume}@${members[0]!.snapshot}`,
+        members,
+      }))
     for (let left = own; left.length > 0;) {
-      const refused: Entry[][] = []
-      for (const members of left) {
-        signal.throwIfAborted()
-        const { volume, snapshot } = members[0]!
-        await backups.delete({ target, volume, snapshot }, false).catch(thrown => {
+      const refused: typeof own = []
+      await forEachEntry(left, signal, chain => {
+        const { volume, snapshot } = chain.members[0]!
+        return backups.delete({ target, volume, snapshot }, false).catch(thrown => {
           if (thrown.code !== 'refused') throw thrown
-          refused.push(members)
+          refused.push(chain)
         })
-      }
-      if (refused.length === left.length) kept += refused.flat().length
+      })
+      if (refused.length === left.length) kept += refused.flatMap(one => one.members).length
       left = refused.length === left.length ? [] : refused
     }
     await deleteAbandoned(archive, project.prefix, isWrittenHere)
-  }
+  })
   return kept
+}
+
+/** Opens each target, and throws an error that waiting will not end, such as that of wrong credentials. */
+export async function checkTargets(state: ClusterState, targets: Targets): Promise<void> {
+  const open = ({ name }: BackupTargetRecord) =>
+    targets.open(name).catch(thrown => {
+      if (!isOutage(thrown)) throw thrown
+    })
+  await Promise.all(changeableTargets(state).map(open))
+}
+
+/** A target with `as_of_ms` shows a past time, and cannot be changed. */
+function changeableTargets({ sites }: ClusterState): BackupTargetRecord[] {
+  return sites.targets.filter(one => typeof one.as_of_ms !== 'number')
 }
 
 /** Deletes what cancelled backups have uploaded under the names with a prefix. */

@@ -9,6 +9,7 @@ import { writeCommands } from '../../../data/documents.ts'
 import type { ClusterState, RestoreSource } from '../../../data/state.ts'
 import { policyName } from '../../../data/state.ts'
 import { isRehearsing } from '../../../state/documents/cluster-restore.ts'
+import { destinationsOf } from '../../../state/documents/task-destinations.ts'
 import { startTask } from '../../../state/documents/tasks.ts'
 import { newKey } from '../../../state/keys.ts'
 import { createVolumes, type VolumeCreation } from '../../volume/settings.ts'
@@ -89,7 +90,9 @@ export class Restores {
       throw damagedError(fullName(target, id), describeDamage(chain))
     if (!skip_damaged) await refuseWrongContent(archive, id, chain)
     const source = { target, ...idOf(id), skips_damage: skip_damaged }
-    const starter = { peer: this.#context.selfId()!, prefix: wanted.prefix, parent: wanted.parent }
+    const { prefix, parent } = wanted
+    const destinations = destinationsOf(state, [wanted.name])
+    const starter = { peer: this.#context.selfId()!, prefix, parent, destinations }
     const needsTask = !wanted.link && !wanted.dry_run
     const task = needsTask ? newRestoreTask([[id.volume, wanted.name]], starter) : undefined
     const link = task ? { task: task.id, member: 0 } : wanted.link

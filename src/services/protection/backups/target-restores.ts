@@ -5,6 +5,7 @@ import type { Static } from 'typebox'
 import { isOutage, ShoalError, toShoalError } from '../../../common/errors.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
+import { destinationsOf } from '../../../state/documents/task-destinations.ts'
 import {
   newTaskId,
   startTask,
@@ -78,17 +79,20 @@ export class TargetRestores {
    */
   async start(request: NewTargetRestore): Promise<{ task: string; volumes: VolumeRestore[] }> {
     const { cluster, selfId } = this.#context
+    const arrival = await cluster.state()
     const { choices } = await this.#choose(request)
     const before = await cluster.state()
     const planned = choices.map(choice => planOf(before, choice, request.suffix))
     let data: TargetRestore = { request, errors: {}, warnings: {} }
     for (const { volume, state, backup, error } of planned)
       if (state === 'failed' && !backup) data = withRemark(data, 'errors', volume, error!)
+    const names = planned.filter(one => one.backup !== null).map(one => one.volume)
+    const destinations = destinationsOf(arrival, names)
     const id = newTaskId(`restore-all-${request.target}`)
     const title = `the restore of all volumes from ${request.target}`
     await cluster.change(state => {
-      const starter = { peer: selfId()!, prefix: request.prefix }
-      return startTask(state, { id, kind: this.kind.name, title, data, ...starter })
+      const starter = { peer: selfId()!, prefix: request.prefix, destinations }
+      return startTask(state, { id, kind: this.kind, title, data, ...starter })
     })
     await cluster.until(startMs, async () => {
       const task = taskRecords.get(await cluster.state(), id)

@@ -82,7 +82,7 @@ export class Receiver {
         throw new ShoalError('exists', `mirror ${name} already exists`, {
           next: 'choose another name',
         })
-      const policy = choosePolicy(state, wanted.policy, wanted.volumes[0]?.name).id
+      const policy = choosePolicy(state, wanted.policy, wanted.volumes[0]?.name ?? '').id
       const volumes = []
       for (const { name, size, block_size, encrypt } of wanted.volumes) {
         refuseTaken(state, checkNewVolumeName(`${prefix}${name}`))

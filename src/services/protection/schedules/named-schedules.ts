@@ -209,7 +209,7 @@ function checkSchedule(state: ClusterState, schedule: NamedSchedule): void {
       next: 'let one schedule select more volumes: shoal schedule list',
     })
   }
-  if (policy !== null) choosePolicy(state, policy)
+  if (policy !== null) choosePolicy(state, policy, '')
   if (schedule.project) findProject(state, schedule.project)
   if (target === null) {
     refuseLongLock(state, lock_ms)

@@ -23,13 +23,16 @@ import { importWarnings } from '../../../images/partition-table.ts'
 import { ImageReader, type ReaderOrder } from '../../../images/reader.ts'
 import { parseChecksum } from '../../../images/staging.ts'
 import { native, unwrap } from '../../../native.ts'
+import { projectLookup } from '../../../state/documents/projects.ts'
 import { canonicalName } from '../../../state/exports/held-names.ts'
 import { isTransferExport } from '../../../state/exports/transfer-exports.ts'
+import { newKey } from '../../../state/keys.ts'
 import { exportsOfVolume, volumeWithId } from '../../../state/lookups.ts'
+import { checkProjects, excessOf } from '../../cluster/projects/limits.ts'
 import type { RunningTask, TaskKind } from '../../tasks/task-kind.ts'
 import { completeImport, snapshotImport } from '../transfers/partial-volume.ts'
 import type { Sessions } from '../transfers/sessions.ts'
-import type { Volumes } from '../volumes.ts'
+import { choosePolicy, refuseTaken, type Volumes } from '../volumes.ts'
 import type { Placement, Workspace, Workspaces } from './workspaces.ts'
 
 /** The attempts of a copy, which a restart of the data process interrupts. */
@@ -82,6 +85,8 @@ export function importTask(context: ImportContext): TaskKind<Import> {
     steps: [
       {
         title: 'reading the image',
+        check: checkCreation,
+        probe: ({ encrypt }) => newKey(cluster, encrypt),
         run: task => copyImage(context, task),
         undo: async ({ id, data }) => {
           await cluster.change(state => deletionOf(state, data))
@@ -90,6 +95,7 @@ export function importTask(context: ImportContext): TaskKind<Import> {
       },
       {
         title: 'taking the snapshot',
+        check: checkSnapshot,
         run: async ({ id, data }) => {
           await workspaces.remove(id)
           if (data.snapshot === undefined) return
@@ -98,6 +104,7 @@ export function importTask(context: ImportContext): TaskKind<Import> {
       },
       {
         title: 'naming the volume',
+        check: (state, { volume }) => refuseTaken(state, volume),
         run: task =>
           cluster.change(state => {
             const volume = requireVolume(state, task.data)
@@ -110,6 +117,23 @@ export function importTask(context: ImportContext): TaskKind<Import> {
     result: ({ volume, volume_id, report }) => ({ volume, volume_id, ...report }),
     tidy: ids => workspaces.tidy(ids),
   }
+}
+
+/** The size is known only later, so this checks the policy, and the other limits of a project. */
+function checkCreation(state: ClusterState, { volume, policy: wanted, block_size }: Import): void {
+  const name = partialName(volume)
+  const policy = choosePolicy(state, wanted, name).id
+  // The volume of an interrupted import counts already.
+  if (volumeNamed(state, name)) return
+  const size_bytes = block_size
+  checkProjects(state, { type: 'create_volume', labels: {}, name, size_bytes, block_size, policy })
+}
+
+function checkSnapshot(state: ClusterState, { volume, snapshot }: Import): void {
+  const project = snapshot === undefined ? undefined : projectLookup(state)(volume)
+  if (!project || volumeNamed(state, partialName(volume))) return
+  const excess = excessOf(state, project, { size: 0, volumes: 0, snapshots: 1 })
+  if (excess) throw excess
 }
 
 async function copyImage(context: ImportContext, task: Task): Promise<void> {

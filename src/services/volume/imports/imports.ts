@@ -7,14 +7,14 @@ import { checkName, checkNewVolumeName } from '../../../common/names.ts'
 import type { Caller } from '../../../common/roles.ts'
 import type { ImportSettings } from '../../../common/unfinished-imports.ts'
 import type { ClusterState } from '../../../data/state.ts'
+import type { Decision } from '../../../data/transaction.ts'
 import { redact } from '../../../images/layers.ts'
 import { checkUrl, parseChecksum } from '../../../images/staging.ts'
 import { projectLookup } from '../../../state/documents/projects.ts'
-import { newTaskId, startTask, tasksOfKind } from '../../../state/documents/tasks.ts'
-import { newKey } from '../../../state/keys.ts'
-import { checkProjects } from '../../cluster/projects/limits.ts'
-import { choosePolicy, refuseTaken } from '../volumes.ts'
-import type { Import, ImportContext } from './import-task.ts'
+import { destinationsOf } from '../../../state/documents/task-destinations.ts'
+import { type NewTask, newTaskId, startTask, tasksOfKind } from '../../../state/documents/tasks.ts'
+import { probeSteps, type TaskKind } from '../../tasks/task-kind.ts'
+import { type Import, type ImportContext, importTask } from './import-task.ts'
 import { storeUpload } from './workspaces.ts'
 
 /** The most unfinished imports of one project. Each needs room in a peer's temporary directory. */
@@ -48,12 +48,14 @@ export interface StartedImport {
 
 /** The import service. */
 export class Imports {
+  readonly kind: TaskKind<Import>
   readonly #context: ImportContext
   readonly #selfId: () => number | null
   /** The prefixes of the callers whose uploads are arriving. */
   readonly #uploads: Caller['prefix'][] = []
 
   constructor(context: ImportContext, selfId: () => number | null) {
+    this.kind = importTask(context)
     this.#context = context
     this.#selfId = selfId
   }
@@ -70,11 +72,12 @@ export class Imports {
     const has_secrets = source !== url || redact(proxy ?? '') !== (proxy ?? '') || hasLargeCa
     const access = has_secrets ? { temp_dir } : { temp_dir, proxy, ca }
     const data = { ...dataOf(wanted), ...access, source, has_secrets, is_upload: false }
-    const id = newTaskId(`import-${wanted.volume}`)
-    const { workspaces } = this.#context
+    const { cluster, workspaces } = this.#context
+    const task = await this.#plan(await cluster.state(), data, caller)
+    const { id } = task
     return workspaces.prepare(id, async () => {
       if (has_secrets) await workspaces.saveSecrets(id, { url, proxy, ca })
-      const started = await this.#start(id, data, caller)
+      const started = await this.#start(task, caller)
       if (!started.changed) await workspaces.remove(id)
       return started
     })
@@ -98,54 +101,53 @@ export class Imports {
       .slice(-100)}`
     const bytes_max = project?.size_max ?? null
     const data = { ...dataOf(wanted), source, bytes_max, has_secrets: false, is_upload: true }
-    await this.#check(state, data, caller)
+    const task = await this.#plan(state, data, caller)
+    this.#decide(state, task, caller)
     this.#refuseTooMany(state, caller, this.#uploads)
-    const id = newTaskId(`import-${wanted.volume}`)
+    const { id } = task
     this.#uploads.push(caller.prefix)
     const receive = async () => {
       const { files, user } = await workspaces.open(id, data)
       await storeUpload(image, { path: join(files, source), user, bytesMax: bytes_max })
-      return this.#start(id, data, caller)
+      return this.#start(task, caller)
     }
     return workspaces
       .prepare(id, receive)
       .finally(() => this.#uploads.splice(this.#uploads.indexOf(caller.prefix), 1))
   }
 
-  #start(id: string, data: Import, caller: Caller): Promise<StartedImport> {
-    return this.#context.cluster.change(async state => {
-      const same = await this.#check(state, data, caller)
-      if (same) return { writes: [], reply: () => ({ task: same, changed: false }) }
-      this.#refuseTooMany(state, caller, [])
-      const title = `the import of ${data.volume}`
-      const task = { id, kind: 'import', title, data, peer: this.#selfId()!, prefix: caller.prefix }
-      return { writes: startTask(state, task), reply: () => ({ task: id, changed: true }) }
-    })
+  /** Returns the task of a request. `state` is that at its arrival. */
+  async #plan(state: ClusterState, data: Import, { prefix }: Caller): Promise<NewTask<Import>> {
+    await probeSteps(this.kind, data)
+    return {
+      id: newTaskId(`import-${data.volume}`),
+      kind: this.kind,
+      title: `the import of ${data.volume}`,
+      data,
+      peer: this.#selfId()!,
+      prefix,
+      destinations: destinationsOf(state, [data.volume]),
+    }
   }
 
-  /** Refuses what would make the task fail later. Returns the ID of a task that does the same. */
-  async #check(state: ClusterState, data: Import, caller: Caller): Promise<string | undefined> {
-    const { volume: name, block_size } = data
-    refuseTaken(state, name)
+  #start(task: NewTask<Import>, caller: Caller): Promise<StartedImport> {
+    return this.#context.cluster.change(state => this.#decide(state, task, caller))
+  }
+
+  /** Checks a request, and returns its transaction, which writes nothing if the same import is running. */
+  #decide(state: ClusterState, task: NewTask<Import>, caller: Caller): Decision<StartedImport> {
+    const { volume: name } = task.data
     const running = tasksOfKind<Import>(state, 'import').find(one => one.data.volume === name)
     if (running) {
-      if (!running.ending && isSame(running.data, data)) return running.id
+      if (!running.ending && isSame(running.data, task.data))
+        return { writes: [], reply: () => ({ task: running.id, changed: false }) }
       throw new ShoalError('busy', `another import of ${name} is running`, {
         next: `wait for it, or cancel it${caller.prefix === null ? `: shoal task cancel ${running.id}` : ''}`,
       })
     }
-    const policy = choosePolicy(state, data.policy).id
-    await newKey(this.#context.cluster, data.encrypt)
-    // The size is known only later, so this checks the other limits of a project.
-    checkProjects(state, {
-      type: 'create_volume',
-      labels: {},
-      name,
-      size_bytes: block_size,
-      block_size,
-      policy,
-    })
-    return undefined
+    const writes = startTask(state, task)
+    this.#refuseTooMany(state, caller, [])
+    return { writes, reply: () => ({ task: task.id, changed: true }) }
   }
 
   #refuseTooMany(state: ClusterState, { prefix }: Caller, uploads: Caller['prefix'][]): void {

@@ -1,7 +1,6 @@
 // Records the forged and unreadable objects and the lost backups that the readers of a target find, as
 // an event and for the status. A verification by the operator drops what no longer holds.
 
-import { backupUsages } from '../../../../state/documents/backup-records.ts'
 import type { ShoalError } from '../../../../common/errors.ts'
 import type { ClusterPort } from '../../../../data/cluster-port.ts'
 import type { DocumentWrite } from '../../../../data/command.ts'
@@ -9,6 +8,7 @@ import type { ClusterState } from '../../../../data/state.ts'
 import {
   backupLeftovers,
   backupPins,
+  backupUsages,
   formerChains,
   keptVersions,
   reusedNames,

@@ -105,14 +105,14 @@ export function newRestoreTask(
   {
     parent,
     ...starter
-  }: Pick<NewTask<unknown>, 'peer' | 'prefix'> & Pick<RestoreRequest, 'parent'>,
+  }: Pick<NewTask<unknown>, 'peer' | 'prefix' | 'destinations'> & Pick<RestoreRequest, 'parent'>,
   options?: RestoreOptions,
 ): NewTask<RestoreRequest> {
   const name = members[0]![1]
   const title = `the restore of ${name}${members.length > 1 ? ' and its group' : ''}`
   const data = { members, parent, ...(options && { options }) }
   const id = newTaskId(`restore-${name}`)
-  return { id, kind: 'restore', title, data, step: options ? 0 : 1, ...starter }
+  return { id, kind: { name: 'restore' }, title, data, step: options ? 0 : 1, ...starter }
 }
 
 /**

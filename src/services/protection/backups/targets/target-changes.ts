@@ -36,9 +36,8 @@ export async function planConsequences(
     if (hasMoved(old)) refuseLeavingExports(now, name, found)
     const isStillReused = ({ key }: { key: string }) => reused.has(reusedNames.nameIn(key))
     // The findings on record are about another place.
-    const forgotten = !old || hasSameUrl(old)
-      ? []
-      : forgetTarget(now, name).filter(one => !isStillReused(one))
+    const forgotten =
+      !old || hasSameUrl(old) ? [] : forgetTarget(now, name).filter(one => !isStillReused(one))
     return [
       ...forgotten,
       ...(old ? shorterLockEvent(old, target) : []),

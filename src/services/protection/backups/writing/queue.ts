@@ -43,7 +43,7 @@ export function newBackups(
     const pending = snapshots.map(({ volume, identity, phase }) => ({ volume, identity, phase }))
     const data = { target, snapshot, group_size, is_full, limit, pending }
     return [
-      startTask(state, { id, kind: 'backup', title, data, ...starter }),
+      startTask(state, { id, kind: { name: 'backup' }, title, data, destinations: [], ...starter }),
       // Snapshots that the cluster has aborted are begun again, and their task may have ended meanwhile.
       ...(taskOutcomes.get(state, id) ? [taskOutcomes.write(state, id, undefined)] : []),
     ]
