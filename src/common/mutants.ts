@@ -42,6 +42,7 @@ export const mutants = {
   ReferencesUnchecked: 'a transaction deletes an object that a document refers to',
   TaskUnfenced: 'a step commits although its task has been cancelled or has moved',
   TaskStaysOnDeadPeer: 'no other peer continues the task of a peer that is down',
+  TaskLeaseNeverLapses: 'a task stays with a peer whose control process hangs',
   TaskOutlivesProject: 'a project is deleted while a task writes into it',
   TaskDeletesUploaded: 'a cancellation deletes the parts of a backup whose manifest is on its way',
   TaskReleasesMember: 'a volume of a group can be used before the others are restored',

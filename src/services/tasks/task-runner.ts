@@ -1,5 +1,5 @@
-// Runs the steps of this peer's tasks, takes over those of peers that are down, and undoes those that
-// have failed or were cancelled (docs/internals/tasks.md). It owns the attempts that run on this peer.
+// Runs the steps of this peer's tasks, takes over those of peers that are down or hang, and undoes those
+// that have failed or were cancelled (docs/internals/tasks.md). It owns the attempts that run on this peer.
 
 import { isDeepStrictEqual } from 'node:util'
 import { Backoff } from '../../common/backoff.ts'
@@ -14,6 +14,7 @@ import type { ClusterState } from '../../data/state.ts'
 import type { Decide, Write } from '../../data/transaction.ts'
 import {
   type Ending,
+  leasedTo,
   type TaskProgress,
   type TaskRecord,
   taskOutcomes,
@@ -21,18 +22,22 @@ import {
   toTaskError,
 } from '../../state/documents/tasks.ts'
 import { CancelledElsewhere, type RunningTask, type TaskKind } from './task-kind.ts'
+import { leaseCheckMs, TaskLeases } from './task-leases.ts'
 import {
   afterStep,
   expiredOutcomes,
   isSameAttempt,
   peerOfTask,
   type Task,
+  tasksIn,
   waitOf,
 } from './task-steps.ts'
 
 const passGapMs = { min: 50, max: 60_000 }
 const backoff = new Backoff(1_000, 30_000)
 const reportMs = 2_000
+/** How long an obsolete attempt may take to stop. After that it is left behind, and its fence keeps it harmless. */
+const stopMs = 10_000
 /** The greatest age at which the cached cluster state is used. Any change invalidates it earlier. */
 const stateAgeMsMax = 10_000
 
@@ -55,6 +60,7 @@ export class TaskRunner {
   #tidiedFor: string[] | undefined
   #log: Log | undefined
   #loop: Loop | undefined
+  #leaseLoop: Loop | undefined
 
   constructor(init: TaskRunnerInit) {
     this.#init = init
@@ -68,6 +74,14 @@ export class TaskRunner {
       retryMs: backoff.maxMs,
       gapMs: passGapMs.min,
     })
+    const { cluster, clock, loops, selfId, kinds } = this.#init
+    const leases = new TaskLeases(cluster, clock, kinds)
+    const pass = async () => {
+      const self = selfId()
+      return self === null ? Infinity : leases.check(await cluster.state(stateAgeMsMax), self)
+    }
+    const times = { retryMs: leaseCheckMs, gapMs: leaseCheckMs }
+    this.#leaseLoop = loops.create({ task: 'keep the leases of the tasks', pass, ...times })
   }
 
   /** Schedules a pass. Call it after every change of the cluster state. */
@@ -77,6 +91,7 @@ export class TaskRunner {
 
   stop(): void {
     this.#loop?.stop()
+    this.#leaseLoop?.stop()
     this.#log = undefined
     for (const { stop } of this.#running.values()) stop.abort()
   }
@@ -89,11 +104,9 @@ export class TaskRunner {
     const self = selfId()
     if (self === null) return Infinity
     const state = await cluster.state(stateAgeMsMax)
-    const own = [...taskRecords.all(state).values()].flatMap((record): Task[] => {
-      const kind = kinds.find(one => one.name === record.kind)
-      const isOwn = kind && !state.removed && peerOfTask(state, { record, kind }) === self
-      return isOwn ? [{ record, kind }] : []
-    })
+    const all = state.removed ? [] : tasksIn(state, kinds)
+    if (all.length > 0) this.#leaseLoop?.wake()
+    const own = all.filter(task => peerOfTask(state, task) === self)
     const current = new Map(own.map(({ record }) => [record.id, record]))
     for (const [id, { record, stop }] of this.#running)
       if (!isSameAttempt(current.get(id), record)) stop.abort()
@@ -126,8 +139,9 @@ export class TaskRunner {
     this.#running.set(id, { record: found, stop })
     let failure: unknown
     try {
-      if (found.peer === self) await this.#runStep({ record, kind }, stop.signal)
-      else await cluster.change(state => rewrite(state, found, { peer: self }))
+      if (found.peer !== self)
+        await cluster.change(state => rewrite(state, found, leasedTo(self, found)))
+      else await this.#unlessHung(this.#runStep({ record, kind }, stop.signal), stop.signal)
       this.#failures.delete(id)
     } catch (thrown) {
       failure = await this.#recordFailure({ record: found, kind }, thrown, stop.signal)
@@ -140,6 +154,22 @@ export class TaskRunner {
     await loops.attempt(`continue ${found.title}`, () => failure && Promise.reject(failure))
     this.#running.delete(id)
     this.wake()
+  }
+
+  /** Waits for an attempt, but only for `stopMs` after `signal`. A step that hangs must not block its undo. */
+  async #unlessHung(attempt: Promise<void>, signal: AbortSignal): Promise<void> {
+    const givenUp = Promise.withResolvers<void>()
+    let cancelTimer: (() => void) | undefined
+    const startTimer = () => {
+      if (this.#log) cancelTimer = this.#init.clock.after(stopMs, givenUp.resolve)
+    }
+    signal.addEventListener('abort', startTimer)
+    try {
+      await Promise.race([attempt, givenUp.promise])
+    } finally {
+      signal.removeEventListener('abort', startTimer)
+      cancelTimer?.()
+    }
   }
 
   async #runStep({ record, kind }: Task, signal: AbortSignal): Promise<void> {
@@ -161,16 +191,22 @@ export class TaskRunner {
       },
     }
     const recordProgress = async () => {
-      if (progress) await cluster.change(state => rewrite(state, record, { progress }))
+      if (progress && !signal.aborted)
+        await cluster.change(state => rewrite(state, record, { progress }))
     }
     const work = record.ending ? step.undo : step.run
-    let fence: Decide<unknown> = state => currentOf(state, record)
+    let fence: Decide<unknown> = state => {
+      // The task may have returned to this peer since the attempt was left behind.
+      if (signal.aborted) throw new ObsoleteAttempt(record)
+      currentOf(state, record)
+    }
     if (mutant('TaskUnfenced')) fence = () => undefined
     if (work) {
       await whileTicking(reportMs, recordProgress, () => cluster.asLongAs(fence, () => work(task)))
       isComplete = !isSameAttempt(taskRecords.get(await cluster.state(), record.id), record)
     }
-    if (!isComplete) await cluster.change(state => task.complete(state))
+    if (!isComplete)
+      await cluster.asLongAs(fence, () => cluster.change(state => task.complete(state)))
   }
 
   /** Begins to undo a task, or notes an error after which its step is repeated. Returns such an error. */

@@ -20,6 +20,19 @@ export interface Task {
   kind: TaskKind
 }
 
+/** Returns the unfinished tasks. One of an unknown kind is left to the peers of the release that has started it. */
+export function tasksIn(state: ClusterState, kinds: readonly TaskKind[]): Task[] {
+  return [...taskRecords.all(state).values()].flatMap(record => {
+    const kind = kinds.find(one => one.name === record.kind)
+    return kind ? { record, kind } : []
+  })
+}
+
+/** Returns whether the present step or undo of a task could run now, and on any peer. */
+export function isMovable(state: ClusterState, task: Task): boolean {
+  return pinnedPeer(task) === undefined && !waitOf(state, task)
+}
+
 /** Returns the ID of the peer that should run a task, or null if none can. */
 export function peerOfTask(state: ClusterState, task: Task): number | null {
   const wanted = pinnedPeer(task) ?? task.record.peer

@@ -37,6 +37,16 @@ export function checkNoTaskOutlivesProject(referee: Referee, { before, after }: 
   }
 }
 
+/**
+ * Checks that a peer whose control process has hung for longer than a lease holds no task that has work to do.
+ * That is one which is being undone, or has not started its restores.
+ */
+export function checkNoTaskHeld(referee: Referee, { state }: Cluster, hung: number): void {
+  for (const { id, kind, peer, step, ending } of taskRecords.all(state).values())
+    if (peer === hung && (ending || (kind.startsWith('restore') && step === 0)))
+      referee.fail('task-stuck', `${id} stays with peer ${hung}, which hangs`)
+}
+
 /** Returns why a restore has not succeeded, or undefined if it has. */
 export function whyUnrestored({ state }: Cluster, started: { volume: string; task?: string }) {
   const outcome = taskOutcomes.get(state, started.task!)

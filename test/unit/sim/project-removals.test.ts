@@ -27,8 +27,8 @@ test('a removal cancels a restore into the project, but none that also writes el
     const body = { target: 'vault', volume: 'log', suffix: '-again' }
     const [first] = await stage.require(cluster, 'backup.restore_group', { body })
     const removal = { params: { name: 'log' }, body: { confirm: 'log' } }
-    const refused = await stage.call(cluster, 'project.remove', removal)
-    assert.match(refused.error!.message, 'writes into the project and elsewhere')
+    const refusal = await stage.require(cluster, 'project.remove', removal).catch(String)
+    assert.match(String(refusal), 'writes into the project and elsewhere')
     await stage.require(cluster, 'task.cancel', { params: { id: first!.task! } })
     const single = { target: 'vault', volume: 'log', name: 'log-new' }
     const restore = await stage.require(cluster, 'backup.restore', { body: single })
@@ -68,8 +68,8 @@ test('a removal with the backups deletes nothing while one of them is exported',
     cluster.commit({ type: 'write_documents', writes }, 'client')
     for (const dry_run of [true, false]) {
       const body = { confirm: 'lab', with_backups: true, dry_run }
-      const { error } = await stage.call(cluster, 'project.remove', { params, body })
-      assert.is(error?.message, 'backup vault/lab-a@s is exported or mounted')
+      const refusal = await stage.require(cluster, 'project.remove', { params, body }).catch(String)
+      assert.match(String(refusal), 'backup vault/lab-a@s is exported or mounted')
     }
     assert.is(taskRecords.all(cluster.state).size, 0)
   }))

@@ -1,10 +1,22 @@
 // Crashes the peer of a task after each commit, and cancels backups and restores, in the simulated world.
 // Every task must end with a true outcome.
+
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { activateMutant } from '../../../src/common/mutants.ts'
-import { taskOutcomes, taskRecords } from '../../../src/state/documents/tasks.ts'
+import type { TaskKind } from '../../../src/services/tasks/task-kind.ts'
+import { leaseMs } from '../../../src/services/tasks/task-leases.ts'
+import { TaskRunner } from '../../../src/services/tasks/task-runner.ts'
+import {
+  cancelTask,
+  newTaskId,
+  startTask,
+  type TaskRecord,
+  taskOutcomes,
+  taskRecords,
+} from '../../../src/state/documents/tasks.ts'
 import { sharesOf } from '../../../src/state/exports/shares.ts'
+import { checkNoTaskHeld } from '../../sim/checks/tasks.ts'
 import { setUp } from '../../sim/group-site.ts'
 import { job, type Site, simulate } from '../../sim/site.ts'
 import { type SimulatedScenario, simulatedScenarios } from '../../sim/task-scenarios.ts'
@@ -53,6 +65,77 @@ for (const [title, scenario] of Object.entries(simulatedScenarios)) {
     assert.ok(commits > 1)
   })
 }
+
+/** Stops the control process of a task's peer after the commit that starts the task. Its data process runs on. */
+function hangAtStart(scenario: SimulatedScenario): Promise<void> {
+  return simulate(async site => {
+    const { cluster, world } = site
+    const { start, check } = await scenario(site)
+    await world.settle()
+    let first: TaskRecord | undefined
+    cluster.observers.push(({ after }) => {
+      if (first) return
+      first = taskRecords.all(after).values().next().value
+      if (first) cluster.peer(first.peer)!.control!.setPaused(true)
+    })
+    void start()
+    await world.outside.sleep(2 * leaseMs)
+    checkNoTaskHeld(world, cluster, first!.peer)
+    cluster.peer(first!.peer)!.control!.setPaused(false)
+    await world.pass(600_000)
+    await check(taskOutcomes.get(cluster.state, first!.id)!)
+  })
+}
+
+test('another peer continues the task of a control process that hangs', async () => {
+  const scenario = simulatedScenarios['restore of a group']!
+  await hangAtStart(scenario)
+  activateMutant('TaskLeaseNeverLapses')
+  const isDetected = await hangAtStart(scenario).then(() => false, Boolean)
+  activateMutant(null)
+  assert.ok(isDetected, 'the mutant was not detected')
+})
+
+/** Starts a task on the first peer, whose only step never ends and ignores its cancellation. */
+async function startEndlessTask({ cluster }: Site): Promise<string> {
+  const steps = [{ title: 'hanging', run: () => new Promise(() => undefined) }]
+  const kind: TaskKind = { name: 'endless', steps, cancellation: () => '' }
+  for (const { id, control } of cluster.peers) {
+    const { port, loops, log, state } = control!
+    const init = { cluster: port, clock: control!, loops, selfId: () => id, kinds: [kind] }
+    const runner = new TaskRunner(init)
+    runner.start(log)
+    state.onChange(() => runner.wake())
+  }
+  const id = newTaskId('endless')
+  const task = { id, kind, title: 'it', data: {} as never, peer: 1, destinations: [] }
+  cluster.commit({ type: 'write_documents', writes: [startTask(cluster.state, task)] }, 'client')
+  return id
+}
+
+test('a slow step keeps its lease, and one that hangs does not block its cancellation', () =>
+  simulate(async site => {
+    const { cluster, world } = site
+    const id = await startEndlessTask(site)
+    await world.outside.sleep(4 * leaseMs)
+    const record = taskRecords.get(cluster.state, id)!
+    assert.is(record.peer, 1)
+    cluster.commit({ type: 'write_documents', writes: cancelTask(cluster.state, record) }, 'client')
+    await world.outside.sleep(leaseMs / 2)
+    assert.is(taskOutcomes.get(cluster.state, id)?.state, 'cancelled')
+  }))
+
+test('a task stays with a peer of release 3.0, which holds no lease', () =>
+  simulate(async site => {
+    const { cluster, world } = site
+    cluster.peer(1)!.control!.setPaused(true)
+    const id = await startEndlessTask(site)
+    const { lease: _, ...older } = taskRecords.get(cluster.state, id)!
+    const writes = [taskRecords.write(cluster.state, id, older)]
+    cluster.commit({ type: 'write_documents', writes }, 'client')
+    await world.outside.sleep(4 * leaseMs)
+    assert.is(taskRecords.get(cluster.state, id)!.peer, 1)
+  }))
 
 async function show({ stage, cluster, world }: Site, id: string | undefined) {
   await world.pass(10_000)

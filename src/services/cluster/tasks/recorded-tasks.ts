@@ -14,7 +14,7 @@ import {
   taskRecords,
 } from '../../../state/documents/tasks.ts'
 import type { TaskKind } from '../../tasks/task-kind.ts'
-import { type Task, waitOf } from '../../tasks/task-steps.ts'
+import { type Task, tasksIn, waitOf } from '../../tasks/task-steps.ts'
 import type { TaskView } from './task-view.ts'
 
 /** How long a cancellation waits for the undo. */
@@ -97,10 +97,7 @@ export class RecordedTasks {
   }
 
   #unfinished(state: ClusterState, prefix: Caller['prefix']): Task[] {
-    return [...taskRecords.all(state).values()].flatMap(record => {
-      const kind = this.#kinds.find(one => one.name === record.kind)
-      return kind && isVisibleWith(state, prefix, record) ? { record, kind } : []
-    })
+    return tasksIn(state, this.#kinds).filter(({ record }) => isVisibleWith(state, prefix, record))
   }
 }
 
