@@ -105,10 +105,15 @@ export function idleJob(volume: number, target: string): BackupJobRecord {
   return { volume, target, schedule: null, request: null, base: null, current: null, status }
 }
 
+/** A cache of the records of the jobs by their ID, for each list of them. */
+const jobIndexes = new WeakMap<BackupJobRecord[], Map<string, BackupJobRecord>>()
+
 /** Returns the record of a job, or else an idle one. */
 export function jobRecord({ sites }: ClusterState, { volume, target }: JobKey): BackupJobRecord {
-  const job = sites.backups.find(one => one.volume === volume && one.target === target)
-  return job ?? idleJob(volume, target)
+  const { backups } = sites
+  if (jobIndexes.get(backups)?.size !== backups.length)
+    jobIndexes.set(backups, new Map(backups.map(job => [backupJobId(job), job])))
+  return jobIndexes.get(backups)!.get(backupJobId({ volume, target })) ?? idleJob(volume, target)
 }
 
 /** Returns whether a job has a backup to upload. One that the previous release runs has no task. */

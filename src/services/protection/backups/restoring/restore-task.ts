@@ -6,7 +6,7 @@ import { ShoalError } from '../../../../common/errors.ts'
 import type { ClusterPort } from '../../../../data/cluster-port.ts'
 import type { Command, DocumentWrite } from '../../../../data/command.ts'
 import { Collection } from '../../../../data/documents.ts'
-import type { ClusterState, RestoreJobRecord } from '../../../../data/state.ts'
+import type { ClusterState, DocumentRecord, RestoreJobRecord } from '../../../../data/state.ts'
 import type { Write } from '../../../../data/transaction.ts'
 import {
   type Ending,
@@ -183,8 +183,19 @@ function linkOf(state: ClusterState, { volume }: RestoreJobRecord): RestoreLink 
   return links.get(state, `${volume}`)
 }
 
+/** A cache of the running restores by the ID of their task. The runner asks for those of every task. */
+const indexes = new WeakMap<
+  RestoreJobRecord[],
+  { documents: DocumentRecord[]; byTask: Map<string | undefined, RestoreJobRecord[]> }
+>()
+
 function runningOf(state: ClusterState, task: string): RestoreJobRecord[] {
-  return state.sites.restores.filter(job => !job.is_done && linkOf(state, job)?.task === task)
+  const [{ restores }, documents] = [state.sites, links.source(state)]
+  if (indexes.get(restores)?.documents !== documents) {
+    const running = restores.filter(job => !job.is_done)
+    indexes.set(restores, { documents, byTask: Map.groupBy(running, job => linkOf(state, job)?.task) })
+  }
+  return indexes.get(restores)!.byTask.get(task) ?? []
 }
 
 function cancellationOf({ volume }: RestoreJobRecord): Command {
