@@ -29,6 +29,7 @@ export function formatTask(task: Task, limits: Limits | null): string {
     ['eta', formatEta(task)],
     ['message', task.message ?? '-'],
   ]
+  if (task.task) fields.push(['part of', task.task])
   if (task.error?.why) fields.push(['why', task.error.why])
   if (task.error?.hint) fields.push(['next', task.error.hint])
   const { applied, unfinished } = task.result ?? {}

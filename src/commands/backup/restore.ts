@@ -243,7 +243,7 @@ export default class BackupRestore extends ShoalCommand {
       return this.print(
         flags.json,
         begun,
-        () => `restoring ${begun.backup} into ${body.name}: shoal backup status`,
+        () => `restoring ${begun.backup} into ${body.name}: shoal task show ${begun.task}`,
       )
     await catchUp(api)
     const read = async () =>

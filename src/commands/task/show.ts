@@ -25,13 +25,14 @@ export default class TaskShow extends ShoalCommand {
     const api = this.client(flags)
     const params = { id: args.id }
     let task = await api.call('task.show', { params })
-    if (flags.wait && task.started_at === undefined) {
+    if (flags.wait && (task.task ?? task.started_at) === undefined) {
       throw new ShoalError('usage', `${task.id} keeps no outcome to wait for`, {
-        next: 'use the ID that the command which started the task has printed',
+        why: 'it follows from the state of the cluster or from a schedule',
+        next: `see its progress: shoal task show ${task.id}`,
       })
     }
     if (flags.wait)
-      task = await followTask(api, task.id, flags.json ? null : text => this.note(text))
+      task = await followTask(api, task.task ?? task.id, flags.json ? null : text => this.note(text))
     const isRebalance = task.kind === 'rebalance'
     const limits = isRebalance ? await api.call('task.limits', { params }) : null
     const value = limits ? { ...task, limits } : task

@@ -11,8 +11,11 @@ export interface TaskKind<Data = never> {
   /** The `kind` of its records. It is permanent, and so is the position of each step. */
   name: string
   steps: Step<Data>[]
-  /** Set if the task only follows work that `shoal task list` shows by itself, such as a restore. */
-  onlyFollows?: true
+  /**
+   * Set if `shoal task list` shows the work of the task by itself, as it does a restore. Returns the names of
+   * those rows, such as `restore-db`.
+   */
+  listedAs?: (state: ClusterState, data: Data, id: string) => string[]
   /**
    * Returns what a cancellation would leave, in words that can follow a colon.
    * @throws ShoalError `refused` if it is too late for one.

@@ -193,6 +193,19 @@ test('the volume of a restore is incomplete until it is done, and a cancellation
     assert.equal([states, await stateOfVolume()], [['cancelled', 'cancelled', 'done'], 'ok'])
   }))
 
+test('the name of a running backup or restore leads to the ID that keeps its outcome', () =>
+  simulate(async site => {
+    const { stage, cluster, world } = site
+    const idOf = async (id: string) => (await stage.require(cluster, 'task.show', { params: { id } })).task
+    await site.setUp(null)
+    cluster.ioMsMax = 60_000
+    const backup = await stage.require(cluster, 'backup.create', { body: job })
+    assert.is(await idOf('backup-db@vault'), backup.task)
+    await world.pass(600_000)
+    const restore = await stage.require(cluster, 'backup.restore', { body: { ...job, name: 'new' } })
+    assert.is(await idOf('restore-new'), restore.task)
+  }))
+
 /** Backs a group up, and changes the content of each part of its member `wal` with `change`. */
 async function setUpGroup(site: Site, change: (body: string) => string): Promise<void> {
   await setUp(site, 24)

@@ -1,5 +1,6 @@
 // The task that keeps the outcome of a peer's replacement. The leader does the work (replacements.ts).
 
+import { taskName } from '../../../state/documents/tasks.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import { replacements } from '../../../state/documents/replacements.ts'
 import { CancelledElsewhere, type TaskKind, type Wait } from '../../tasks/task-kind.ts'
@@ -10,7 +11,7 @@ import type { PeerReplacement, Replacements } from './replacements.ts'
 export function peerReplacementTask(service: Replacements): TaskKind<PeerReplacement> {
   return {
     name: 'replace',
-    onlyFollows: true,
+    listedAs: (_, __, id) => [taskName(id)],
     steps: [
       {
         title: 'removing the old peer',

@@ -34,7 +34,7 @@ export class RecordedTasks {
   /** Returns the unfinished tasks, except those whose work is listed by itself. */
   listIn(state: ClusterState, prefix: Caller['prefix'] = null): TaskView[] {
     return this.#unfinished(state, prefix)
-      .filter(({ kind }) => !kind.onlyFollows)
+      .filter(({ kind }) => !kind.listedAs)
       .map(task => viewOf(state, task))
   }
 
@@ -60,6 +60,15 @@ export class RecordedTasks {
     if (outcome && isVisibleWith(state, prefix, outcome)) return outcomeView(outcome)
     const task = this.#find(state, id, prefix)
     return task && viewOf(state, task)
+  }
+
+  /** Returns the newest task that will keep the outcome of the work which is listed as `name`. */
+  async findByWork(name: string, prefix: Caller['prefix']): Promise<TaskView | undefined> {
+    const state = await this.#cluster.state()
+    const [newest] = this.#unfinished(state, prefix)
+      .filter(task => !task.record.is_automatic && workOf(state, task).includes(name))
+      .sort((a, b) => b.record.started_ms - a.record.started_ms)
+    return newest && viewOf(state, newest)
   }
 
   /**
@@ -92,13 +101,17 @@ export class RecordedTasks {
 
   #find(state: ClusterState, id: string, prefix: Caller['prefix']): Task | undefined {
     const isMeant = ({ record, kind }: Task) =>
-      record.id === id || (!kind.onlyFollows && taskName(record.id) === id)
+      record.id === id || (!kind.listedAs && taskName(record.id) === id)
     return this.#unfinished(state, prefix).find(isMeant)
   }
 
   #unfinished(state: ClusterState, prefix: Caller['prefix']): Task[] {
     return tasksIn(state, this.#kinds).filter(({ record }) => isVisibleWith(state, prefix, record))
   }
+}
+
+function workOf(state: ClusterState, { record, kind }: Task): string[] {
+  return kind.listedAs?.(state, record.data as never, record.id) ?? []
 }
 
 function viewOf(state: ClusterState, task: Task): TaskView {

@@ -59,9 +59,11 @@ export class TaskControl {
   async show(id: string, prefix: string | null = null): Promise<TaskView> {
     const recorded = await this.#init.recorded.find(id, prefix)
     if (recorded) return recorded
+    const requested = await this.#init.recorded.findByWork(id, prefix)
+    const work = prefix === null ? (await this.#init.list()).find(task => task.id === id) : undefined
+    if (work) return requested ? { ...work, task: requested.id } : work
+    if (requested) return requested
     if (prefix !== null) throw await this.#noSuchTask(id, prefix)
-    const found = (await this.#init.list()).find(task => task.id === id)
-    if (found) return found
     if (id === rebalanceId || id === rebuildId) return this.#init.movement.idleTask(id)
     const disk = scrubbedDisk(id)
     const state = disk === null ? null : await this.#cluster.state()

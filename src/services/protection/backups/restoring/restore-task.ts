@@ -70,7 +70,8 @@ export function restoreTask({ cluster, start }: RestoreTaskContext): TaskKind<Re
   }
   return {
     name: 'restore',
-    onlyFollows: true,
+    // A restore into a snapshot is listed by its volume.
+    listedAs: (_, { members }) => members.map(([, name]) => `restore-${name.split('@')[0]}`),
     steps: [
       {
         title: 'starting the restores',

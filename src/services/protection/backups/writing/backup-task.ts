@@ -1,6 +1,7 @@
 // The task of the backups of one instant, and the changes of its record (docs/internals/backups.md).
 // `BackupWriter` does the work, and the commit that ends the last member ends the task.
 
+import { volumeWithId } from '../../../../state/lookups.ts'
 import type { ClusterPort } from '../../../../data/cluster-port.ts'
 import type { BackupStep, Command } from '../../../../data/command.ts'
 import { type BackupJobRecord, type ClusterState, isActive } from '../../../../data/state.ts'
@@ -22,7 +23,8 @@ import { noteLeftovers } from './leftovers.ts'
 export function backupTask({ cluster }: { cluster: ClusterPort }): TaskKind<BackupTaskData> {
   return {
     name: 'backup',
-    onlyFollows: true,
+    listedAs: (state, { pending, target }) =>
+      pending.map(({ volume }) => `backup-${volumeWithId(state, volume)?.name}@${target}`),
     steps: [
       {
         title: 'uploading',
