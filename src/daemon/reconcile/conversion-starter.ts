@@ -1,13 +1,15 @@
 // Starts the changes of key or policy that wait for the deletion of snapshots (docs/internals/backups.md).
 // It runs on the leader. Each pass takes the next step that the cluster state calls for, so any leader can
 // continue.
+
 import { ShoalError } from '../../common/errors.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Command } from '../../data/command.ts'
 import { type ClusterState, isActive, snapshotsOf, type VolumeRecord } from '../../data/state.ts'
+import type { Write } from '../../data/transaction.ts'
 import {
-  type PendingConversion,
+  pendingConversionOf,
   pendingConversions,
   snapshotObstacle,
 } from '../../state/documents/pending-conversions.ts'
@@ -50,41 +52,57 @@ export class ConversionStarter {
     const state = await this.#cluster.state(stateAgeMsMax)
     const all = pendingConversions.all(state)
     if (!state.is_leader || all.size === 0) return Infinity
-    for (const [id, change] of all)
-      await this.#loops.attempt(`start the change of volume ${id}`, () =>
-        this.#advance(Number(id), change),
-      )
+    for (const id of all.keys())
+      await this.#loops.attempt(`start the change of volume ${id}`, () => this.#advance(Number(id)))
     return recheckMs
   }
 
-  async #advance(id: number, { policy }: PendingConversion): Promise<void> {
+  /** Each transaction decides anew, so none of them commits after the change has been cancelled. */
+  async #advance(id: number): Promise<void> {
     const cluster = this.#cluster
-    const state = await cluster.state()
-    const volume = volumeWithId(state, id)
-    if (!pendingConversions.get(state, String(id))) return
-    // The snapshots of a deleted volume must return with it.
-    if (volume && isActive(volume) && !volume.conversion) {
-      if (snapshotObstacle(state, volume, await cluster.nowMs())) return
-      if (volume.tree.layers.length > 1) return this.#deleteSnapshots(state, volume)
-      await cluster.change(
-        policy === null
-          ? { type: 'rekey_volume', volume: id, key: (await newKey(cluster, true)).key! }
-          : { type: 'convert_volume', volume: id, policy },
-      )
-    }
-    await cluster.change(pendingConversions.edit(String(id), () => undefined))
-  }
-
-  async #deleteSnapshots(state: ClusterState, volume: VolumeRecord): Promise<void> {
-    for (const command of releaseCommands(state, volume)) await this.#cluster.change(command)
-    const snapshots = snapshotsOf(volume).map((one): [number, number] => [volume.id, one.id])
-    if (snapshots.length === 0) return
-    await this.#cluster.change({ type: 'delete_snapshots', snapshots }).catch(thrown => {
+    const nowMs = await cluster.nowMs()
+    const clearing = (commandsOf: (state: ClusterState, volume: VolumeRecord) => Command[]) =>
+      cluster.change(state => {
+        const volume = readyVolume(state, id, nowMs)
+        return volume && volume.tree.layers.length > 1 ? commandsOf(state, volume) : []
+      })
+    await clearing(releaseCommands)
+    await clearing((_, volume) => deletionCommands(volume)).catch(thrown => {
       // A job has not stopped reading yet, or a released snapshot has expired. Both change the state.
       if (!(thrown instanceof ShoalError && ['busy', 'not_found'].includes(thrown.code)))
         throw thrown
     })
+    await cluster.change(state => this.#startWrites(state, id, nowMs))
   }
+
+  async #startWrites(state: ClusterState, id: number, nowMs: number): Promise<Write[]> {
+    const change = pendingConversions.get(state, String(id))
+    if (!change) return []
+    const end = pendingConversions.write(state, String(id), undefined)
+    if (!waitingVolume(state, id)) return [end]
+    if (readyVolume(state, id, nowMs)?.tree.layers.length !== 1) return []
+    const { policy } = change
+    if (policy !== null) return [{ type: 'convert_volume', volume: id, policy }, end]
+    const { key } = await newKey(this.#cluster, true)
+    return [{ type: 'rekey_volume', volume: id, key: key! }, end]
+  }
+}
+
+/** Returns a volume while it waits for its change. The snapshots of a deleted one must return with it. */
+function waitingVolume(state: ClusterState, id: number): VolumeRecord | undefined {
+  const volume = volumeWithId(state, id)
+  return volume && isActive(volume) && pendingConversionOf(state, volume) ? volume : undefined
+}
+
+/** Returns a waiting volume if nothing needs its snapshots at the cluster time `nowMs`. */
+function readyVolume(state: ClusterState, id: number, nowMs: number): VolumeRecord | undefined {
+  const volume = waitingVolume(state, id)
+  return volume && !snapshotObstacle(state, volume, nowMs) ? volume : undefined
+}
+
+function deletionCommands(volume: VolumeRecord): Command[] {
+  const snapshots = snapshotsOf(volume).map((one): [number, number] => [volume.id, one.id])
+  return snapshots.length > 0 ? [{ type: 'delete_snapshots', snapshots }] : []
 }
 
 /** Returns the commands that make the mirror and the backup jobs of a volume give their snapshots up. */

@@ -1,6 +1,9 @@
 // Implements `shoal task show`, `pause`, `resume` and `cancel`. It translates the ID of a task into the
 // cluster command that controls it. The API routes call this service.
 
+import { volumeWithId } from '../../../state/lookups.ts'
+import { type Write } from '../../../data/transaction.ts'
+import { pendingConversionOf } from '../../../state/documents/pending-conversions.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { PausableTask } from '../../../data/command.ts'
@@ -128,8 +131,7 @@ export class TaskControl {
     if (waiting) {
       return {
         effect: `${waiting.name} keeps its key and its policy, but not the snapshots that have been deleted`,
-        run: () =>
-          this.#cluster.change(pendingConversions.edit(String(waiting.id), () => undefined)),
+        run: () => this.#cluster.change(now => cancelWaiting(now, waiting)),
       }
     }
     const wiping = volumesWithWipeTask(state).find(one => `convert-${one.name}` === task.id)
@@ -190,6 +192,17 @@ export class TaskControl {
 interface Cancellation {
   effect: string
   run: () => Promise<unknown>
+}
+
+/** Returns the write that cancels a change which waits for the snapshots of its volume. */
+function cancelWaiting(state: ClusterState, { id, name }: VolumeRecord): Write {
+  const volume = volumeWithId(state, id)
+  if (volume && pendingConversionOf(state, volume))
+    return pendingConversions.write(state, String(id), undefined)
+  throw new ShoalError('conflict', `the change of ${name} was not cancelled`, {
+    why: 'it has just begun to copy the data, or has ended',
+    next: `to reverse it, repeat the command: shoal task cancel convert-${name}`,
+  })
 }
 
 function noSuchTask(id: string): ShoalError {

@@ -1,6 +1,8 @@
 // Measures the space of all volumes on the leader, for the metrics and the limits. At a limit it drops the
 // oldest scheduled snapshot. What it cannot resolve, and the largest users of a pool that is nearly full,
 // it records in the cluster state, from which every peer's status reports them.
+import { volumeWithId } from '../../../state/lookups.ts'
+import { type Command } from '../../../data/command.ts'
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import type { Loop, Loops } from '../../../common/loop.ts'
@@ -147,7 +149,7 @@ export class SpaceWatch {
       // If other snapshots hold the space, dropping the scheduled ones would only lose their history.
       const canHelp = space.snapshots - space.frees[0]! <= allowed
       const oldest = droppable.find(one => one !== snapshotsOf(volume).at(-1))
-      if (canHelp && oldest) await this.#drop(volume, oldest, allowed)
+      if (canHelp && oldest) await this.#drop(subject, oldest, allowed)
       else
         excess = { volume: volume.id, snapshots: space.snapshots, limit, stops_schedules: !canHelp }
     }
@@ -155,20 +157,29 @@ export class SpaceWatch {
     this.#measurements.set(volume.id, { space, atMs, basis: basisOf(subject), excess })
   }
 
-  async #drop({ id, name }: VolumeRecord, snapshot: SnapshotRecord, limit: number): Promise<void> {
-    try {
-      await this.#cluster.change({ type: 'delete_snapshots', snapshots: [[id, snapshot.id]] })
-    } catch (thrown) {
-      // A rejection means that the snapshot has been deleted, attached or cloned since.
-      if (thrown instanceof ShoalError && thrown.data?.code !== undefined) return
-      throw thrown
+  /** Deletes a snapshot, unless the limit or the snapshots have changed since they were measured. */
+  async #drop(measured: Subject, snapshot: SnapshotRecord, allowed: number): Promise<void> {
+    const nowMs = await this.#cluster.nowMs()
+    const decide = (state: ClusterState): Command[] => {
+      const volume = volumeWithId(state, measured.volume.id)
+      if (!volume || !isActive(volume)) return []
+      const limit = snapshotLimitsInBytes(state)(volume)
+      const isCurrent =
+        basisOf({ ...measured, volume, limit }) === basisOf(measured) &&
+        snapshotsOf(volume).length === snapshotsOf(measured.volume).length &&
+        droppableSnapshots(state, volume, nowMs).some(one => one.id === snapshot.id)
+      if (!isCurrent) return []
+      const { id, name } = volume
+      const message = `${name}@${snapshot.name} was deleted early, because the snapshots of ${name} held more than their limit of ${formatSize(allowed)}`
+      const subject = `volume ${id}`
+      return [
+        { type: 'delete_snapshots', snapshots: [[id, snapshot.id]] },
+        { type: 'record_event', severity: 'warn', code: 'snapshot_dropped', subject, message },
+      ]
     }
-    await this.#cluster.change({
-      type: 'record_event',
-      severity: 'warn',
-      code: 'snapshot_dropped',
-      subject: `volume ${id}`,
-      message: `${name}@${snapshot.name} was deleted early, because the snapshots of ${name} held more than their limit of ${formatSize(limit)}`,
+    await this.#cluster.change(decide).catch(thrown => {
+      // The state machine knows of further users of a snapshot. The next measurement tries again.
+      if (!(thrown instanceof ShoalError) || thrown.data?.code === undefined) throw thrown
     })
   }
 
