@@ -131,9 +131,7 @@ function taskFields(tasks: Reply<'status.show'>['tasks']): [string, string][] {
   const shown = running.slice(0, tasksShownMax).map((task): [string, string] => {
     const percent = task.total > 0 ? Math.floor((100 * task.done) / task.total) : 0
     const left = task.eta_seconds === null ? '' : `  ${formatEstimate(task.eta_seconds)} left`
-    // A drain knows only what remains.
-    const done = task.kind === 'drain' ? '' : `  ${percent} %`
-    return ['task', `${task.kind}${done}${left}  ${task.message ?? task.id}`]
+    return ['task', `${task.kind}  ${percent} %${left}  ${task.message ?? task.id}`]
   })
   const hidden = running.length - shown.length
   return hidden > 0 ? [...shown, ['', `and ${hidden} more tasks`]] : shown

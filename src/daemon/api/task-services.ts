@@ -9,7 +9,7 @@ import { ProjectRemovals } from '../../services/cluster/projects/removals.ts'
 import { DiskReplacements } from '../../services/cluster/replacement/disk-replacements.ts'
 import { diskReplacementTask } from '../../services/cluster/replacement/disk-task.ts'
 import { peerReplacementTask } from '../../services/cluster/replacement/peer-task.ts'
-import { joinTasks } from '../../services/cluster/tasks/join-tasks.ts'
+import { resyncTasks } from '../../services/cluster/tasks/resync-task.ts'
 import { layerTasks } from '../../services/cluster/tasks/layer-tasks.ts'
 import type { Movement } from '../../services/cluster/tasks/movement.ts'
 import { RecordedTasks } from '../../services/cluster/tasks/recorded-tasks.ts'
@@ -143,19 +143,16 @@ async function allTasks(
 ): Promise<TaskView[]> {
   const own = peer.tasks.list().map(taskView)
   if (peer.peerId === null) return own
-  const [moving, data, scrubs, layers, copies] = await Promise.all([
+  const [moving, data, scrubs, state, copies] = await Promise.all([
     movement.tasks().catch(() => []),
     cluster.data.request('status.get', { elsewhere: true }).catch(() => ({ joins: [] })),
     allScrubTasks(cluster, peer).catch(() => []),
-    cluster.state().then(
-      state => [...layerTasks(state), ...recorded.listIn(state)],
-      () => [],
-    ),
+    cluster.state().catch(() => undefined),
     protection.list().catch(() => []),
   ])
-  const needsEstimate = data.joins.some(join => join.lists_more)
-  const memberBytes = needsEstimate ? await movement.memberBytes().catch(() => 0) : 0
-  return [...moving, ...joinTasks(data, memberBytes), ...own, ...scrubs, ...layers, ...copies]
+  const resyncs = state ? resyncTasks(state, data) : []
+  const ofVolumes = state ? [...layerTasks(state), ...recorded.listIn(state)] : []
+  return [...moving, ...resyncs, ...own, ...scrubs, ...ofVolumes, ...copies]
 }
 
 async function allScrubTasks(cluster: ClusterPort, peer: PeerState): Promise<TaskView[]> {

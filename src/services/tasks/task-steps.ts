@@ -13,6 +13,13 @@ import type { TaskKind, Wait } from './task-kind.ts'
 export const outcomeLifetimeMs = 7 * 86_400_000
 /** The most outcomes that are kept. The oldest go first. */
 export const outcomesMax = 1_000
+/**
+ * The bytes of the smallest disk for each character that the outcomes may take. A disk has a 4096th of its size
+ * for its copy of the cluster state, and the outcomes get an eighth of that.
+ */
+const diskBytesPerCharacter = 8 * 4096
+/** How long an outcome is kept even without room for it, so that a client which waits for it can read it. */
+const outcomeGraceMs = 600_000
 
 /** An unfinished task with its kind. */
 export interface Task {
@@ -69,10 +76,14 @@ export function isSameAttempt(now: TaskRecord | undefined, then: TaskRecord): bo
 /** Returns the IDs of outcomes that are no longer kept, as many as one command can delete. */
 export function expiredOutcomes(state: ClusterState): string[] {
   const newestFirst = [...taskOutcomes.all(state).values()].sort((a, b) => b.ended_ms - a.ended_ms)
-  return newestFirst
-    .filter((one, at) => at >= outcomesMax || state.time_ms - one.ended_ms > outcomeLifetimeMs)
-    .slice(-writesPerCommandMax)
-    .map(one => one.id)
+  const disks = state.disks.filter(one => one.state !== 'out')
+  let room = Math.min(...disks.map(one => one.size_bytes)) / diskBytesPerCharacter
+  const expired = newestFirst.filter((one, at) => {
+    const ageMs = state.time_ms - one.ended_ms
+    room -= JSON.stringify(one).length
+    return at >= outcomesMax || ageMs > (room < 0 ? outcomeGraceMs : outcomeLifetimeMs)
+  })
+  return expired.slice(-writesPerCommandMax).map(one => one.id)
 }
 
 function pinnedPeer({ record, kind }: Task): number | undefined {

@@ -243,7 +243,7 @@ api('the rebalance task can be shown, paused, throttled and resumed', async ({ f
   await failure(fixture.api.call('task.show', { params: { id: 'x' } }), 'not_found')
 })
 
-api('a resync reports the bytes that it copies, not the size of the replica', async one => {
+api('a resync is one task, however many replicas catch up', async one => {
   const { fixture } = one
   await fixture.mutate(state => {
     state.disks.pop()
@@ -253,12 +253,13 @@ api('a resync reports the bytes that it copies, not the size of the replica', as
   })
   const join = { policy: 1, index: 0, disk: 3, done: 4096, total: 12_288, running_ms: 1_000 }
   fixture.data.overrides.set('status.get', () => {
-    return { stores: [], sessions: null, joins: [join], budget: {} }
+    return { stores: [], sessions: null, joins: [join, { ...join, index: 1 }], budget: {} }
   })
   const [resync, ...others] = await fixture.api.call('task.list')
   assert.equal(others, [])
-  const { kind, done, total, rate, eta_seconds } = resync!
-  assert.equal([kind, done, total, rate, eta_seconds], ['resync', 4096, 12_288, 4096, 2])
+  const { length } = fixture.data.state!.policies[0]!.pgs
+  assert.equal([resync!.id, resync!.members_left], ['resync', length])
+  assert.match(resync!.message!, 'catching up on disk 3; at least 16KiB to copy')
 })
 
 api('an idle rebalance is shown as done, or as paused after a pause', async one => {

@@ -1,4 +1,8 @@
 // Tests the health findings of `shoal status` and the next steps that they suggest.
+import { drainTasks } from '../../../src/services/cluster/tasks/drain-tasks.ts'
+import { type CommandOf } from '../../../src/data/command.ts'
+import { withDocument } from '../../../src/data/documents.ts'
+import { recordDrain } from '../../../src/state/documents/drains.ts'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { incidentsOf } from '../../../src/common/incidents.ts'
@@ -9,7 +13,7 @@ import {
   votersView,
 } from '../../../src/services/cluster/membership/voters.ts'
 import { fullnessOf } from '../../../src/services/cluster/peer-reports.ts'
-import { joinTasks } from '../../../src/services/cluster/tasks/join-tasks.ts'
+import { resyncTasks } from '../../../src/services/cluster/tasks/resync-task.ts'
 import { applyCommand, overflowEventLog } from '../../helpers/fixtures/apply-command.ts'
 
 import {
@@ -552,16 +556,31 @@ status('warns about replicas that violate the failure domain', () => {
   assert.equal(codes(moving), [], 'a member may share a domain with its replacement')
 })
 
-status('a join has a rate and a time estimate once it has made progress', () => {
-  const join = makeJoin({ index: 2, total: 4_000, running_ms: 2_000 })
-  const [begun, running] = joinTasks({ joins: [join, { ...join, done: 1_000 }] })
-  assert.equal([begun!.rate, begun!.eta_seconds], [null, null])
-  assert.equal([running!.rate, running!.eta_seconds], [500, 6])
-  const [untimed] = joinTasks({ joins: [{ ...join, done: 1_000, running_ms: 0 }] })
-  assert.equal([untimed!.rate, untimed!.eta_seconds], [null, null])
-  const large = { ...join, done: 1_000, lists_more: true }
-  const [guessed, listed] = joinTasks({ joins: [large, { ...large, lists_more: false }] }, 501_000)
-  assert.equal([guessed!.total, guessed!.eta_seconds, listed!.total], [501_000, 1_000, 4_000])
+status('a resync has its progress, and a time estimate once its size and its rate are known', () => {
+  const state = threePeers()
+  const stale = makePg(0, [1, 2, 3], [1, 2])
+  state.policies[0]!.pgs = [stale, makePg(1, [1, 2, 3])]
+  const progressOf = (fields: Parameters<typeof makeJoin>[0]) => {
+    const joins = [makeJoin({ total: 4_000, running_ms: 2_000, ...fields })]
+    return resyncTasks(state, { joins }).flatMap(task => [task.done, task.eta_seconds])
+  }
+  assert.equal(progressOf({}), [50, null])
+  assert.equal(progressOf({ done: 1_000 }), [62, 6])
+  assert.equal(progressOf({ done: 1_000, running_ms: 0 }), [62, null])
+  assert.equal(progressOf({ done: 1_000, lists_more: true }), [50, null])
+  stale.out[0]!.full = true
+  assert.equal(progressOf({}), [], 'a full copy is part of the rebuild')
+})
+
+status('a drain counts the replicas that have left', () => {
+  const before = threePeers()
+  const [record] = recordDrain(before, { kind: 'disk', id: 3 }, true) as CommandOf<'write_documents'>[]
+  const state = withDocument(before, record!.writes[0]!)
+  const { pgs } = state.policies[0]!
+  state.disks[2]!.state = 'draining'
+  pgs[0] = makePg(0, [1, 2])
+  const [task] = drainTasks(state, { isIdle: false, stranded: 0, lacksSpace: false, isPaused: false })
+  assert.equal([task!.done, task!.total], [1, pgs.length])
 })
 
 status('reports a flapping peer and the end of its backoff', () => {

@@ -102,6 +102,19 @@ test('a task runs its steps once, and keeps its outcome for a week', async () =>
   await failure(tasks.cancel((await tasks.find(id, null))!, false), 'refused')
 })
 
+test('the outcomes leave the copy of the state on a small disk to other records', async () => {
+  await outcomeOf(await start())
+  const state = structuredClone(await fixture.cluster.state(0))
+  const outcome = state.documents.find(one => one.key.startsWith('task-outcome/'))!
+  state.documents = Array.from({ length: 100 }, (_, at) => ({ ...outcome, key: `task-outcome/${at}` }))
+  const expiredWith = (diskBytes: number, ageMs: number) => {
+    const disks = state.disks.map(disk => ({ ...disk, size_bytes: diskBytes }))
+    return expiredOutcomes({ ...state, disks, time_ms: state.time_ms + ageMs }).length
+  }
+  assert.equal([expiredWith(2 ** 34, 3_600_000), expiredWith(2 ** 28, 0)], [0, 0])
+  assert.is(100 - expiredWith(2 ** 28, 3_600_000), Math.floor(8192 / outcome.body.length))
+})
+
 test('a failure undoes the steps in reverse, and stays in the outcome and in an event', async () => {
   second = () => Promise.reject(new ShoalError('no_space', 'it is full', { next: 'free space' }))
   const { state, error } = await outcomeOf(await start())

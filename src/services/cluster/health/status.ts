@@ -19,7 +19,7 @@ import { withRecycleBinAdvice } from '../capacity/health.ts'
 import type { HealthContext, HealthSources, LocalContext } from '../health-source.ts'
 import { livenessOf, type Sightings, withDeadDrainers, withReturnedPeers } from '../liveness.ts'
 import type { PeerReports } from '../peer-reports.ts'
-import { joinTasks } from '../tasks/join-tasks.ts'
+import { resyncTasks } from '../tasks/resync-task.ts'
 import { layerTasks } from '../tasks/layer-tasks.ts'
 import { bytesPerMember } from '../tasks/movement.ts'
 import { scrubTasks } from '../tasks/scrub-tasks.ts'
@@ -166,7 +166,7 @@ function allTasks(input: StatusInput): TaskView[] {
   return [
     ...movement,
     ...tasks.map(taskView),
-    ...joinTasks(data, bytesPerMember(state, usedBytesOf(reports.spaces()))),
+    ...resyncTasks(state, data),
     ...scrubTasks(state, reports.scrubs()),
     ...layerTasks(state),
     ...protection,

@@ -1,6 +1,7 @@
 // Presents each draining disk and peer, and each replacement of a peer, as a task. Progress is the
 // number of PGs that still have a member there. `Movement` adds these tasks to the task list.
 
+import { type Drained, drainProgress } from '../../../state/documents/drains.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import {
   type Replacement,
@@ -26,15 +27,13 @@ export interface DrainOutlook {
 
 /** Returns one task for each draining disk and peer. That of a replacement includes the drain of its peer. */
 export function drainTasks(state: ClusterState, outlook: DrainOutlook): TaskView[] {
-  const held = countReplicas(state)
-  const task = (id: string, what: string, disks: number[]) => {
-    const left = disks.reduce((sum, disk) => sum + held(disk).pgs, 0)
+  const task = (id: string, what: string, drained: Drained, disks: number[]) => {
     const policies = outlook.isIdle ? describePolicies(state, disks) : ''
-    return drainTask({ id, what, left, policies, ...outlook })
+    return drainTask({ id, what, ...drainProgress(state, drained), policies, ...outlook })
   }
   const disks = state.disks
     .filter(disk => disk.state === 'draining')
-    .map(disk => task(`drain-disk-${disk.id}`, `disk ${disk.id}`, [disk.id]))
+    .map(({ id }) => task(`drain-disk-${id}`, `disk ${id}`, { kind: 'disk', id }, [id]))
   // A removed peer keeps its last state, in which its own replacement never ends.
   const replacing = state.removed ? [] : [...replacements.all(state).values()]
   const copying = outlook.isPaused ? 'paused' : outlook.lacksSpace ? 'no_space' : 'running'
@@ -42,7 +41,7 @@ export function drainTasks(state: ClusterState, outlook: DrainOutlook): TaskView
     .filter(peer => peer.state === 'draining' && replacing.every(one => one.old !== peer.id))
     .map(peer => {
       const own = state.disks.filter(disk => disk.peer === peer.id).map(disk => disk.id)
-      return task(`drain-peer-${peer.name}`, `peer ${peer.name}`, own)
+      return task(`drain-peer-${peer.name}`, `peer ${peer.name}`, { kind: 'peer', id: peer.id }, own)
     })
   return [
     ...disks,
@@ -90,18 +89,19 @@ interface Drain extends DrainOutlook {
   id: string
   what: string
   left: number
+  total: number
   /** Names the policies of the remaining replicas, if no move is running or queued. */
   policies: string
 }
 
 function drainTask(drain: Drain): TaskView {
-  const { id, left } = drain
+  const { id, left, total } = drain
   return {
     id,
     kind: 'drain',
     state: stateOf(drain),
-    done: 0,
-    total: left,
+    done: total - left,
+    total,
     unit: 'items',
     message: messageOf(drain),
     rate: null,

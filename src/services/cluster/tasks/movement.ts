@@ -119,11 +119,6 @@ export class Movement {
     return this.limits()
   }
 
-  /** Returns the average size of a replica in bytes. */
-  async memberBytes(): Promise<number> {
-    return bytesPerMember(await this.#cluster.state(), usedBytesOf(await this.#spaces()))
-  }
-
   async limits(): Promise<MovementRecord> {
     return movementLimits(await this.#cluster.state())
   }
