@@ -50,5 +50,6 @@ function requireSuccess(task: Task): Task {
       next: 'see who has done that: shoal history',
     })
   const { code, message, why, hint } = task.error
-  throw new ShoalError(code, message, { why, next: hint, data: { task: task.id } })
+  // Without the name of the task, what remains after a cancellation would not say what has happened.
+  throw new ShoalError(code, task.state === 'cancelled' ? task.message! : message, { why, next: hint, data: { task: task.id } })
 }

@@ -90,3 +90,10 @@ export function tasksInScope(caller: Caller, tasks: TaskView[]): TaskView[] {
     return { ...task, message: `${volume}: the ${task.kind} task is ${task.state}` }
   })
 }
+
+/** Returns a task that the caller has started. A running flatten or change loses its message, as in the list. */
+export function ownTask(caller: Caller, task: TaskView): TaskView {
+  const isSweep = ['flatten', 'convert'].includes(task.kind) && task.ended_at === undefined
+  if (caller.prefix === null || !isSweep) return task
+  return { ...task, message: `the task ${task.id} is ${task.state}` }
+}

@@ -1,5 +1,6 @@
 // The API routes for snapshots, clones and schedules. The handlers delegate to src/services/volume.
 
+import { TaskId } from './tasks.ts'
 import { Type } from 'typebox'
 import { parseSnapshotName } from '../../common/names.ts'
 import { volumeSettings } from '../../common/settings/volume.ts'
@@ -204,12 +205,13 @@ export const snapshotRoutes = {
             available: Type.Integer({ description: 'bytes that fit before the flatten stops' }),
           }),
         ),
+        task: Type.Optional(TaskId),
       }),
     },
-    async ({ services, params, query }) => {
-      const options = { force: query.force === true, isDryRun: query.dry_run === true }
-      const { space, ...started } = await services.flattens.start(params.name, options)
-      return { ...(await services.volumes.view(started)), space }
+    async ({ services, caller: { prefix }, params, query }) => {
+      const options = { force: query.force === true, isDryRun: query.dry_run === true, prefix }
+      const { space, task, ...started } = await services.flattens.start(params.name, options)
+      return { ...(await services.volumes.view(started)), space, ...(task && { task }) }
     },
   ),
   'schedule.list': define(

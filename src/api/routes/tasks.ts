@@ -4,7 +4,7 @@
 import { Type } from 'typebox'
 import { requireRebalanceTask } from '../../services/cluster/tasks/movement.ts'
 import { TaskSchema } from '../../services/cluster/tasks/schemas.ts'
-import { tasksInScope } from '../access/scope-leaks.ts'
+import { ownTask, tasksInScope } from '../access/scope-leaks.ts'
 import { define } from '../route.ts'
 import { Model, Name, Nullable, OrNull } from './schemas.ts'
 
@@ -56,7 +56,8 @@ export const taskRoutes = {
       worksWithoutCluster: true,
     },
     async ({ services, caller, query }) => {
-      if (query.recorded) return services.recordedTasks.history(caller.prefix)
+      if (query.recorded)
+        return (await services.recordedTasks.history(caller.prefix)).map(one => ownTask(caller, one))
       const tasks = tasksInScope(caller, await services.tasks())
       if (caller.prefix === null) return tasks
       return [
@@ -72,7 +73,8 @@ export const taskRoutes = {
       params: ByTask,
       reply: TaskSchema,
     },
-    ({ services, caller, params }) => services.taskControl.show(params.id, caller.prefix),
+    async ({ services, caller, params }) =>
+      ownTask(caller, await services.taskControl.show(params.id, caller.prefix)),
   ),
   'task.pause': define(
     {

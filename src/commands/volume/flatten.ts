@@ -1,3 +1,4 @@
+import { followTask } from '../../cli/follow-task.ts'
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { followSweep } from '../../cli/follow-sweep.ts'
@@ -38,26 +39,13 @@ export default class VolumeFlatten extends ShoalCommand {
       )
       return this.note('dry run: nothing was changed')
     }
-    // A token with a prefix sees no parent outside it, but it sees the task.
-    const isClone = async () =>
-      volume.parent !== null ||
-      (await api.call('task.list')).some(one => one.id === `flatten-${name}`)
-    let isRunning = await isClone()
-    while (flags.wait && isRunning) {
-      if (volume.parent?.flattening === false) throw cancelled(name)
-      const progress = flags.json ? null : new Progress(`flatten of ${name}`, 'items')
-      await followSweep(api, `flatten-${name}`, progress, text => this.note(text))
-      volume = { ...(await api.call('volume.show', { params: { name } })), space }
-      isRunning = await isClone()
+    const { task } = volume
+    if (task !== undefined && flags.wait) {
+      await followTask(api, task, flags.json ? null : text => this.note(text))
+      volume = { ...(await api.call('volume.show', { params: { name } })), space, task }
     }
     this.print(flags.json, volume, () =>
-      isRunning ? `flattening ${name}: shoal task show flatten-${name}` : `flattened ${name}`,
+      task !== undefined && !flags.wait ? `flattening ${name}: shoal task show ${task}` : `flattened ${name}`,
     )
   }
-}
-
-function cancelled(name: string): ShoalError {
-  return new ShoalError('conflict', `the flatten of ${name} was cancelled`, {
-    next: `start it again: shoal volume flatten ${name}`,
-  })
 }

@@ -1,5 +1,6 @@
 // Constructs the services that start and show tasks, and lists the kinds of tasks that `TaskRunner` can run.
 
+import { convertTask, flattenTask } from '../../services/volume/rewrite-tasks.ts'
 import type { Services } from '../../api/services.ts'
 import { systemRandom } from '../../common/random.ts'
 import type { Caller } from '../../common/roles.ts'
@@ -83,6 +84,8 @@ export function taskServices(init: ServicesInit, parts: Parts) {
     restoreTask({ cluster, start: wanted => sites.restores.start(wanted) }),
     sites.targetRestores.kind,
     projectRemovals.kind,
+    flattenTask,
+    convertTask,
   ] as unknown as TaskKind[]
   const recorded = new RecordedTasks(cluster, kinds)
   const controlled = { ...parts, protection: sites.tasks, recorded }

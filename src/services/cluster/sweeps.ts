@@ -56,7 +56,7 @@ function maySweep({ tree, conversion, parent }: VolumeRecord): boolean {
 }
 
 /** Returns the volume's sweeps in the order in which its head runs them. */
-function sweepsOf(state: ClusterState, volume: VolumeRecord): Sweep[] {
+export function sweepsOf(state: ClusterState, volume: VolumeRecord): Sweep[] {
   const sweeps: Sweep[] = []
   const add = (kind: Sweep['kind'], status: SweepStatus, description: string) => {
     // The name of a deleted volume may have been reused.

@@ -4,7 +4,7 @@
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { Write } from '../../data/transaction.ts'
-import type { TaskError, TaskProgress } from '../../state/documents/tasks.ts'
+import type { Ending, TaskError, TaskProgress } from '../../state/documents/tasks.ts'
 
 /** An operation of several steps. `Data` is the JSON that the record of each such task carries. */
 export interface TaskKind<Data = never> {
@@ -23,6 +23,8 @@ export interface TaskKind<Data = never> {
   cancellation: (state: ClusterState, data: Data) => string
   /** Returns what a finished task has produced. */
   result?: (data: Data) => Record<string, unknown>
+  /** Returns how a task ends after its last step, if that depends on what has become of the awaited work. */
+  ending?: (state: ClusterState, data: Data) => Ending
   /** Returns what a task that has failed or was cancelled leaves behind, if it is not undone entirely. */
   partialResult?: (data: Data, state: ClusterState) => Record<string, unknown>
   /** Deletes this peer's files of all tasks of this kind, except those with the IDs `running`. */

@@ -205,8 +205,11 @@ export class TaskRunner {
       await whileTicking(reportMs, recordProgress, () => cluster.asLongAs(fence, () => work(task)))
       isComplete = !isSameAttempt(taskRecords.get(await cluster.state(), record.id), record)
     }
-    if (!isComplete)
-      await cluster.asLongAs(fence, () => cluster.change(state => task.complete(state)))
+    if (isComplete) return
+    // A step that only waits is complete if it still has nothing to wait for at the commit.
+    const completion = (state: ClusterState) =>
+      !work && waitOf(state, { record, kind }) ? [] : task.complete(state)
+    await cluster.asLongAs(fence, () => cluster.change(completion))
   }
 
   /** Begins to undo a task, or notes an error after which its step is repeated. Returns such an error. */

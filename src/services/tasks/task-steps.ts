@@ -65,7 +65,8 @@ export function afterStep(state: ClusterState, { record, kind }: Task): Write[] 
   if (kind.steps[step]) return [taskRecords.write(state, record.id, { ...kept, step })]
   const data = record.data as never
   const result = record.ending ? kind.partialResult?.(data, state) : kind.result?.(data)
-  return endTask(state, record, { state: 'done', ...record.ending, ...(result && { result }) })
+  const ending = record.ending ?? kind.ending?.(state, data) ?? { state: 'done' }
+  return endTask(state, record, { ...ending, ...(result && { result }) })
 }
 
 /** Returns whether the record `now` still asks for the attempt that began with the record `then`. */

@@ -1,6 +1,7 @@
 // Implements `shoal volume set --policy` and `--encrypt`. It checks that a volume can be rewritten, and
 // starts the change. The volume's head then copies the data, and resumes after any interruption.
 
+import { type Rewrite, trackRewrite } from './rewrite-tasks.ts'
 import type { Static } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import { formatSize } from '../../common/units.ts'
@@ -28,7 +29,7 @@ import {
   pendingConversions,
   snapshotObstacle,
 } from '../../state/documents/pending-conversions.ts'
-import { expectWipe, orderWipe, wipeOf } from '../../state/documents/wipes.ts'
+import { expectWipe, keyIdOf, orderWipe, wipeOf } from '../../state/documents/wipes.ts'
 import { refuseIfReceiving } from '../../state/exports/transfer-exports.ts'
 import { newKey } from '../../state/keys.ts'
 import { findPolicy, findVolume } from '../../state/lookups.ts'
@@ -62,6 +63,8 @@ export interface ConversionOptions {
   dry_run: boolean
   /** Delete all snapshots first, also those that a mirror or a backup job holds. */
   delete_snapshots?: boolean
+  /** The prefix to which the caller is limited. */
+  prefix: string | null
 }
 
 /** The sources of the figures that the cluster state does not contain. */
@@ -70,6 +73,13 @@ export interface ConversionSources {
   seen: () => Promise<Observations>
   usage: MeasureVolumes
   presenceOf: PresenceOf
+  selfId: () => number | null
+}
+
+/** What a request does: its reply, and the writes that begin or reverse the change. */
+interface Answer {
+  view: ConversionView
+  writes: Write[]
 }
 
 /** The service that changes the policy of volumes. */
@@ -92,10 +102,11 @@ export class Conversions {
   async start(
     name: string,
     policy: string,
-    { dry_run: isDryRun, delete_snapshots }: ConversionOptions,
+    options: ConversionOptions,
   ): Promise<ConversionView> {
-    return this.#cluster.change(async state => {
-      const volume = findVolume(state, name)
+    const { dry_run: isDryRun, delete_snapshots } = options
+    const goalOf = (state: ClusterState, { id }: VolumeRecord): Rewrite => ({ volume: id, goal: 'policy', policy: findPolicy(state, policy).id })
+    return this.#change(name, options, goalOf, async (state, volume) => {
       const target = findPolicy(state, policy)
       const running = conversionOf(volume)
       const source = policyById(state, running?.from ?? volume.policy)
@@ -136,10 +147,11 @@ export class Conversions {
   async encrypt(
     name: string,
     isRekey: boolean,
-    { dry_run: isDryRun, delete_snapshots }: ConversionOptions,
+    options: ConversionOptions,
   ): Promise<ConversionView> {
-    return this.#cluster.change(async state => {
-      const volume = findVolume(state, name)
+    const { dry_run: isDryRun, delete_snapshots } = options
+    const goalOf = (state: ClusterState, volume: VolumeRecord): Rewrite => ({ volume: volume.id, goal: 'key', old_key: replacedKey(state, volume, isRekey) })
+    return this.#change(name, options, goalOf, async (state, volume) => {
       const policy = policyById(state, volume.policy)
       const view = { volume: name, from: schemeOf(policy), to: schemeOf(policy) }
       if (volume.conversion?.phase === 'reversing') refuseIfConverting(state, volume)
@@ -166,6 +178,23 @@ export class Conversions {
         expectWipe(state, volume),
         mustWait ? enqueue(state, volume, null) : command,
       ])
+    })
+  }
+
+  /** Commits what `decide` answers. A change that is running afterwards gets a task, in the same commit. */
+  #change(
+    name: string,
+    { dry_run, prefix }: ConversionOptions,
+    goalOf: (state: ClusterState, volume: VolumeRecord) => Rewrite,
+    decide: (state: ClusterState, volume: VolumeRecord) => Promise<Answer>,
+  ): Promise<ConversionView> {
+    return this.#cluster.change(async (state): Promise<Decision<ConversionView>> => {
+      const volume = findVolume(state, name)
+      const { view, writes } = await decide(state, volume)
+      if (dry_run || view.state !== 'running') return { writes, reply: () => view }
+      const starter = { peer: this.#sources.selfId()!, prefix, isNew: writes.length > 0 }
+      const { task, writes: ofTask } = trackRewrite(state, goalOf(state, volume), starter)
+      return { writes: [...writes, ...ofTask], reply: () => ({ ...view, task }) }
     })
   }
 
@@ -314,8 +343,16 @@ function tolerated(policy: PolicyRecord, domain: (typeof domains)[number]): numb
   return Math.floor((width(policy) - dataShards(policy)) / membersMax)
 }
 
-function answer(view: ConversionView, writes: Writes = []): Decision<ConversionView> {
-  return { writes, reply: () => view }
+function answer(view: ConversionView, writes: Writes = []): Answer {
+  return { view, writes: [writes].flat() }
+}
+
+/** Returns the ID of the key that a volume is to lose, or null if it only needs some key. */
+function replacedKey(state: ClusterState, volume: VolumeRecord, isRekey: boolean): string | null {
+  const { encryption, rekey, conversion } = volume
+  // The two keys have changed places when the copy began.
+  if (rekey && conversion?.phase === 'copying') return keyIdOf(rekey)
+  return isRekey || rekey || pendingConversionOf(state, volume) ? keyIdOf(encryption) : null
 }
 
 /** Returns the write that makes the leader begin a conversion once the volume has a single layer. */

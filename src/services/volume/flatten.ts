@@ -1,6 +1,7 @@
 // Implements `shoal volume flatten`. It estimates the data that a clone inherits, and starts the copy
 // if that fits. The clone's head then does the work, and stops before it takes the last space.
 
+import { trackRewrite } from './rewrite-tasks.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { cloneSourceLabel } from '../../common/labels.ts'
 import { formatSize } from '../../common/units.ts'
@@ -31,6 +32,7 @@ export interface FlattenSpace {
 export interface FlattenSources {
   spaces: () => Promise<DiskSpaces>
   seen: () => Promise<Observations>
+  selfId: () => number | null
 }
 
 /** The service that makes clones independent. */
@@ -44,15 +46,15 @@ export class Flattens {
   }
 
   /**
-   * Starts copying the parent's data into a clone. Idempotent. Returns the clone and the estimate, which
-   * is null if the clone is flat already or some disks have not reported. A dry run only checks.
+   * Starts copying the parent's data into a clone. Idempotent. Returns the clone, the ID of the task, and
+   * the estimate, which is null if the clone is flat already or some disks have not reported. A dry run only checks.
    * @throws ShoalError `conflict` if the volume is no clone; `no_space` if the data may not fit,
    *   unless `force` is set.
    */
   async start(
     name: string,
-    { force, isDryRun }: { force: boolean; isDryRun: boolean },
-  ): Promise<VolumeInState & { space: FlattenSpace | null }> {
+    { force, isDryRun, prefix }: { force: boolean; isDryRun: boolean; prefix: string | null },
+  ): Promise<VolumeInState & { space: FlattenSpace | null; task?: string }> {
     const state = await this.#cluster.state()
     const volume = findVolume(state, name)
     if (!volume.parent) {
@@ -66,10 +68,15 @@ export class Flattens {
     const isNew = !volume.parent.is_flattening
     if (isNew && !force && space && space.needed > space.available) throw doesNotFit(name, space)
     if (isDryRun) return { state, volume, space }
-    return this.#cluster.change(now => ({
-      writes: { type: 'flatten_volume', volume: findVolume(now, name).id },
-      reply: ({ state }: Commit) => ({ state, volume: findVolume(state, name), space }),
-    }))
+    return this.#cluster.change(now => {
+      const { id, parent } = findVolume(now, name)
+      const starter = { peer: this.#sources.selfId()!, prefix, isNew: !parent?.is_flattening }
+      const { task, writes } = trackRewrite(now, { volume: id, goal: 'flat' }, starter)
+      return {
+        writes: [{ type: 'flatten_volume', volume: id }, ...writes],
+        reply: ({ state }: Commit) => ({ state, volume: findVolume(state, name), space, task }),
+      }
+    })
   }
 
   async #estimate(state: ClusterState, clone: VolumeRecord): Promise<FlattenSpace | null> {

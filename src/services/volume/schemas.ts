@@ -49,9 +49,10 @@ export const ConversionSchema = Model('Conversion', {
   volume: Type.String(),
   from: SchemeSchema,
   to: SchemeSchema,
-  state: Type.Enum(['planned', 'running', 'done'], {
-    description: 'while it is running, the task convert-VOLUME shows the progress',
-  }),
+  state: Type.Enum(['planned', 'running', 'done']),
+  task: Type.Optional(
+    Type.String({ description: 'while it is running; GET /v1/tasks/{id} has its progress and its outcome' }),
+  ),
   space: Nullable(
     Model(
       'SpaceNeed',

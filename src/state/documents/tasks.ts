@@ -60,7 +60,7 @@ export interface TaskProgress {
   message: string
   done: number
   total: number
-  unit: 'bytes' | 'items'
+  unit: 'bytes' | 'items' | 'percent'
 }
 
 /** How a task ends. */

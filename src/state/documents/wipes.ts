@@ -3,7 +3,7 @@
 
 import type { Command } from '../../data/command.ts'
 import { Collection, writeCommands, writesPerCommandMax } from '../../data/documents.ts'
-import { type ClusterState, hasData, type VolumeRecord } from '../../data/state.ts'
+import { type ClusterState, type Encryption, hasData, type VolumeRecord } from '../../data/state.ts'
 import type { Write } from '../../data/transaction.ts'
 import { volumeWithId } from '../lookups.ts'
 
@@ -27,7 +27,7 @@ export const wipes = new Collection<Wipe>('wipe')
 
 /** Returns the wipe for the volume's present key, or undefined if it needs none or is being rewritten. */
 export function wipeOf(state: ClusterState, volume: VolumeRecord): Wipe | undefined {
-  const [wipe, key] = [wipes.get(state, `${volume.id}`), keyIdOf(volume)]
+  const [wipe, key] = [wipes.get(state, `${volume.id}`), keyIdOf(volume.encryption)]
   if (!wipe || key === null || volume.conversion || !hasData(volume)) return undefined
   return wipe.key === key ? wipe : { key, state: 'running' }
 }
@@ -44,7 +44,7 @@ export function wipingVolumes(state: ClusterState): VolumeRecord[] {
  * cancelled, the key is the same, and no wipe becomes due.
  */
 export function expectWipe(state: ClusterState, volume: VolumeRecord): Write {
-  const unchanged: Wipe = { key: keyIdOf(volume), state: 'done' }
+  const unchanged: Wipe = { key: keyIdOf(volume.encryption), state: 'done' }
   return wipes.edit(`${volume.id}`, old => old ?? unchanged, volume.id)(state)
 }
 
@@ -66,7 +66,7 @@ export function orderWipe(
  * whether a volume was ever unencrypted. All of these wipes share one pass over the disks.
  */
 export function wipeEarlierBlocks(state: ClusterState): Command[] {
-  const hasKey = (volume: VolumeRecord) => keyIdOf(volume) !== null || volume.rekey !== null
+  const hasKey = (volume: VolumeRecord) => keyIdOf(volume.encryption) !== null || volume.rekey !== null
   const writes = state.volumes
     .filter(one => hasKey(one) && hasData(one) && !wipes.get(state, `${one.id}`))
     .slice(0, writesPerCommandMax)
@@ -74,6 +74,7 @@ export function wipeEarlierBlocks(state: ClusterState): Command[] {
   return writeCommands(writes)
 }
 
-function keyIdOf({ encryption }: VolumeRecord): string | null {
+/** Returns the ID of a volume's key, or null if it is not encrypted. */
+export function keyIdOf(encryption: Encryption): string | null {
   return encryption.kind === 'encrypted' ? encryption.key.id : null
 }

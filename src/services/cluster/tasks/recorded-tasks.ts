@@ -71,6 +71,13 @@ export class RecordedTasks {
     return newest && viewOf(state, newest)
   }
 
+  /** Returns the names under which the work of the unfinished task `id` is listed. */
+  async workOf(id: string): Promise<string[]> {
+    const state = await this.#cluster.state()
+    const task = this.#find(state, id, null)
+    return task ? workOf(state, task) : []
+  }
+
   /**
    * Makes an unfinished task undo its steps, and waits briefly for that. A dry run only checks.
    * The message of the result says what remains afterwards.

@@ -28,7 +28,7 @@ import { type Movement, rebalanceId, rebuildId } from './movement.ts'
 import type { RecordedTasks } from './recorded-tasks.ts'
 import { idleScrubTask, type RunningScrub, scrubbedDisk } from './scrub-tasks.ts'
 import type { TaskView } from './task-view.ts'
-import { volumesWithWipeTask } from './wipe-tasks.ts'
+import { volumesWithWipeTask } from './layer-tasks.ts'
 
 /** Dependencies of `TaskControl`. */
 export interface TaskControlInit {
@@ -91,7 +91,7 @@ export class TaskControl {
    * @throws ShoalError `unsupported` for the preparation of a disk.
    */
   async setPaused(id: string, isPaused: boolean): Promise<TaskView> {
-    const task = await this.show(id)
+    const task = await this.#controlled(await this.show(id))
     if ([rebalanceId, 'drain', 'replace', 'replace_disk'].includes(task.kind)) {
       await this.#init.movement.pause(isPaused)
       return this.show(rebalanceId)
@@ -111,13 +111,23 @@ export class TaskControl {
    * @throws ShoalError `refused` for any other task.
    */
   async cancel(id: string, isDryRun: boolean, prefix: string | null = null): Promise<TaskView> {
-    const task = await this.show(id, prefix)
+    const named = await this.show(id, prefix)
+    if (prefix !== null && isRewrite(named))
+      throw new ShoalError('denied', `cancelling ${id} is not allowed with the token of a project`)
+    const task = await this.#controlled(named)
     if (task.started_at !== undefined) return this.#init.recorded.cancel(task, isDryRun)
     if (task.kind === 'scrub' && task.state === 'done') return task
     const { effect, run } = await this.#planCancellation(task)
     if (isDryRun) return { ...task, message: effect }
     await run()
     return { ...task, state: 'cancelled', message: effect, rate: null, eta_seconds: null }
+  }
+
+  /** Returns the listed work of a rewrite, which the head's commands pause and cancel. Other tasks stay as they are. */
+  async #controlled(task: TaskView): Promise<TaskView> {
+    if (!isRewrite(task) || task.started_at === undefined) return task
+    const names = await this.#init.recorded.workOf(task.id)
+    return (await this.#init.list()).find(one => names.includes(one.id)) ?? task
   }
 
   async #planCancellation(task: TaskView): Promise<Cancellation> {
@@ -203,6 +213,10 @@ function cancelWaiting(state: ClusterState, { id, name }: VolumeRecord): Write {
     why: 'it has just begun to copy the data, or has ended',
     next: `to reverse it, repeat the command: shoal task cancel convert-${name}`,
   })
+}
+
+function isRewrite({ kind }: TaskView): boolean {
+  return kind === 'flatten' || kind === 'convert'
 }
 
 function noSuchTask(id: string): ShoalError {
