@@ -51,5 +51,9 @@ function requireSuccess(task: Task): Task {
     })
   const { code, message, why, hint } = task.error
   // Without the name of the task, what remains after a cancellation would not say what has happened.
-  throw new ShoalError(code, task.state === 'cancelled' ? task.message! : message, { why, next: hint, data: { task: task.id } })
+  throw new ShoalError(code, task.state === 'cancelled' ? task.message! : message, {
+    why,
+    next: hint,
+    data: { task: task.id },
+  })
 }

@@ -1,6 +1,5 @@
 // The API routes for snapshots, clones and schedules. The handlers delegate to src/services/volume.
 
-import { TaskId } from './tasks.ts'
 import { Type } from 'typebox'
 import { parseSnapshotName } from '../../common/names.ts'
 import { volumeSettings } from '../../common/settings/volume.ts'
@@ -24,6 +23,7 @@ import {
   Strict,
   settingFields,
 } from './schemas.ts'
+import { TaskId } from './tasks.ts'
 import { LabelChangesSchema } from './volumes.ts'
 
 const centuryMs = 36_525 * 86_400_000

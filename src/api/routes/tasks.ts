@@ -57,7 +57,9 @@ export const taskRoutes = {
     },
     async ({ services, caller, query }) => {
       if (query.recorded)
-        return (await services.recordedTasks.history(caller.prefix)).map(one => ownTask(caller, one))
+        return (await services.recordedTasks.history(caller.prefix)).map(one =>
+          ownTask(caller, one),
+        )
       const tasks = tasksInScope(caller, await services.tasks())
       if (caller.prefix === null) return tasks
       return [

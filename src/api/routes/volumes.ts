@@ -161,7 +161,10 @@ export const volumeRoutes = {
     },
     ({ services, caller, params, body }) => {
       if (body.delete_snapshots) requireRole(caller, 'admin', 'deleting all snapshots of a volume')
-      return services.conversions.encrypt(params.name, body.rekey, { ...body, prefix: caller.prefix })
+      return services.conversions.encrypt(params.name, body.rekey, {
+        ...body,
+        prefix: caller.prefix,
+      })
     },
   ),
   'volume.fence': define(
@@ -287,7 +290,10 @@ export const volumeRoutes = {
       if (await services.conversions.reducesRedundancy(params.name, body.policy))
         requireRole(caller, 'admin', 'moving a volume to a weaker policy')
       if (body.delete_snapshots) requireRole(caller, 'admin', 'deleting all snapshots of a volume')
-      return services.conversions.start(params.name, body.policy, { ...body, prefix: caller.prefix })
+      return services.conversions.start(params.name, body.policy, {
+        ...body,
+        prefix: caller.prefix,
+      })
     },
   ),
   'volume.recover': define(

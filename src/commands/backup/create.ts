@@ -54,7 +54,11 @@ export default class BackupCreate extends ShoalCommand {
       return this.#createGroup(api, { volumes: argv as string[], freeze, ...options }, flags)
     const asked = await api.call('backup.create', { body: { volume, ...options } })
     if (!flags.wait)
-      return this.print(flags.json, asked, () => `backing up ${volume}: shoal task show ${asked.task}`)
+      return this.print(
+        flags.json,
+        asked,
+        () => `backing up ${volume}: shoal task show ${asked.task}`,
+      )
     const job = await followBackup(api, volume, target, flags.json)
     if (!job?.last || job.last.snapshot === asked.last?.snapshot) throw cancelledError(volume)
     this.print(flags.json, job, () => `created backup ${flags.to}/${volume}@${job.last!.snapshot}`)
@@ -79,7 +83,11 @@ export default class BackupCreate extends ShoalCommand {
     const { snapshot, task } = await api.call('backup.create_group', { body })
     const result = { snapshot, backups: volumes.map(volume => `${target}/${volume}@${snapshot}`) }
     if (!wait)
-      return this.print(json, { ...result, task }, () => `backing up ${volumes.join(', ')}: shoal task show ${task}`)
+      return this.print(
+        json,
+        { ...result, task },
+        () => `backing up ${volumes.join(', ')}: shoal task show ${task}`,
+      )
     for (const volume of volumes) {
       const job = await followBackup(api, volume, target, json)
       if (job?.last?.snapshot === snapshot) continue

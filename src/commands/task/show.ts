@@ -32,7 +32,11 @@ export default class TaskShow extends ShoalCommand {
       })
     }
     if (flags.wait)
-      task = await followTask(api, task.task ?? task.id, flags.json ? null : text => this.note(text))
+      task = await followTask(
+        api,
+        task.task ?? task.id,
+        flags.json ? null : text => this.note(text),
+      )
     const isRebalance = task.kind === 'rebalance'
     const limits = isRebalance ? await api.call('task.limits', { params }) : null
     const value = limits ? { ...task, limits } : task

@@ -1,9 +1,6 @@
-import { followTask } from '../../cli/follow-task.ts'
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { followSweep } from '../../cli/follow-sweep.ts'
-import { ShoalError } from '../../common/errors.ts'
-import { Progress } from '../../common/text/progress.ts'
+import { followTask } from '../../cli/follow-task.ts'
 import { formatSize } from '../../common/units.ts'
 
 export default class VolumeFlatten extends ShoalCommand {
@@ -45,7 +42,9 @@ export default class VolumeFlatten extends ShoalCommand {
       volume = { ...(await api.call('volume.show', { params: { name } })), space, task }
     }
     this.print(flags.json, volume, () =>
-      task !== undefined && !flags.wait ? `flattening ${name}: shoal task show ${task}` : `flattened ${name}`,
+      task !== undefined && !flags.wait
+        ? `flattening ${name}: shoal task show ${task}`
+        : `flattened ${name}`,
     )
   }
 }

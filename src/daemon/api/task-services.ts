@@ -1,6 +1,5 @@
 // Constructs the services that start and show tasks, and lists the kinds of tasks that `TaskRunner` can run.
 
-import { convertTask, flattenTask } from '../../services/volume/rewrite-tasks.ts'
 import type { Services } from '../../api/services.ts'
 import { systemRandom } from '../../common/random.ts'
 import type { Caller } from '../../common/roles.ts'
@@ -10,14 +9,13 @@ import { ProjectRemovals } from '../../services/cluster/projects/removals.ts'
 import { DiskReplacements } from '../../services/cluster/replacement/disk-replacements.ts'
 import { diskReplacementTask } from '../../services/cluster/replacement/disk-task.ts'
 import { peerReplacementTask } from '../../services/cluster/replacement/peer-task.ts'
-import { resyncTasks } from '../../services/cluster/tasks/resync-task.ts'
 import { layerTasks } from '../../services/cluster/tasks/layer-tasks.ts'
 import type { Movement } from '../../services/cluster/tasks/movement.ts'
 import { RecordedTasks } from '../../services/cluster/tasks/recorded-tasks.ts'
+import { resyncTasks } from '../../services/cluster/tasks/resync-task.ts'
 import { scrubTasks } from '../../services/cluster/tasks/scrub-tasks.ts'
 import { TaskControl } from '../../services/cluster/tasks/task-control.ts'
 import { type TaskView, taskView } from '../../services/cluster/tasks/task-view.ts'
-
 import { Secrets } from '../../services/credentials/secrets.ts'
 import {
   checkTargets,
@@ -30,6 +28,7 @@ import type { TaskKind } from '../../services/tasks/task-kind.ts'
 import { TaskRunner } from '../../services/tasks/task-runner.ts'
 import { Imports } from '../../services/volume/imports/imports.ts'
 import { Workspaces } from '../../services/volume/imports/workspaces.ts'
+import { convertTask, flattenTask } from '../../services/volume/rewrite-tasks.ts'
 import { ClusterFileService } from '../cluster-files/cluster-files.ts'
 import { readDiskReports, readObservations } from '../own-report.ts'
 import type { PeerState } from '../peer-state.ts'

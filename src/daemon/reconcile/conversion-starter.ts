@@ -1,15 +1,15 @@
 // Starts the changes of key or policy that wait for the deletion of snapshots (docs/internals/backups.md).
 // It runs on the leader. Each pass takes the next step that the cluster state calls for, so any leader can
 // continue.
-import { type Write } from '../../data/transaction.ts'
-import { pendingConversionOf } from '../../state/documents/pending-conversions.ts'
+
 import { ShoalError } from '../../common/errors.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Command } from '../../data/command.ts'
 import { type ClusterState, isActive, snapshotsOf, type VolumeRecord } from '../../data/state.ts'
+import type { Write } from '../../data/transaction.ts'
 import {
-  type PendingConversion,
+  pendingConversionOf,
   pendingConversions,
   snapshotObstacle,
 } from '../../state/documents/pending-conversions.ts'
@@ -69,7 +69,8 @@ export class ConversionStarter {
     await clearing(releaseCommands)
     await clearing((_, volume) => deletionCommands(volume)).catch(thrown => {
       // A job has not stopped reading yet, or a released snapshot has expired. Both change the state.
-      if (!(thrown instanceof ShoalError && ['busy', 'not_found'].includes(thrown.code))) throw thrown
+      if (!(thrown instanceof ShoalError && ['busy', 'not_found'].includes(thrown.code)))
+        throw thrown
     })
     await cluster.change(state => this.#startWrites(state, id, nowMs))
   }

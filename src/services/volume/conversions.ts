@@ -1,7 +1,6 @@
 // Implements `shoal volume set --policy` and `--encrypt`. It checks that a volume can be rewritten, and
 // starts the change. The volume's head then copies the data, and resumes after any interruption.
 
-import { type Rewrite, trackRewrite } from './rewrite-tasks.ts'
 import type { Static } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import { formatSize } from '../../common/units.ts'
@@ -40,6 +39,7 @@ import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
 import { checkProjects } from '../cluster/projects/limits.ts'
 import { sweepAdvice } from '../cluster/sweeps.ts'
 import { availabilityOf, type PresenceOf } from '../cluster/views.ts'
+import { type Rewrite, trackRewrite } from './rewrite-tasks.ts'
 import { sparseFactor } from './row-estimate.ts'
 import type { ConversionSchema, SchemeSchema } from './schemas.ts'
 import { refuseIfConverting } from './snapshots/guards.ts'
@@ -99,13 +99,13 @@ export class Conversions {
    *   another change; `unavailable` unless the old policy is readable and the new one healthy;
    *   `no_space` if the data would not fit.
    */
-  async start(
-    name: string,
-    policy: string,
-    options: ConversionOptions,
-  ): Promise<ConversionView> {
+  async start(name: string, policy: string, options: ConversionOptions): Promise<ConversionView> {
     const { dry_run: isDryRun, delete_snapshots } = options
-    const goalOf = (state: ClusterState, { id }: VolumeRecord): Rewrite => ({ volume: id, goal: 'policy', policy: findPolicy(state, policy).id })
+    const goalOf = (state: ClusterState, { id }: VolumeRecord): Rewrite => ({
+      volume: id,
+      goal: 'policy',
+      policy: findPolicy(state, policy).id,
+    })
     return this.#change(name, options, goalOf, async (state, volume) => {
       const target = findPolicy(state, policy)
       const running = conversionOf(volume)
@@ -150,7 +150,11 @@ export class Conversions {
     options: ConversionOptions,
   ): Promise<ConversionView> {
     const { dry_run: isDryRun, delete_snapshots } = options
-    const goalOf = (state: ClusterState, volume: VolumeRecord): Rewrite => ({ volume: volume.id, goal: 'key', old_key: replacedKey(state, volume, isRekey) })
+    const goalOf = (state: ClusterState, volume: VolumeRecord): Rewrite => ({
+      volume: volume.id,
+      goal: 'key',
+      old_key: replacedKey(state, volume, isRekey),
+    })
     return this.#change(name, options, goalOf, async (state, volume) => {
       const policy = policyById(state, volume.policy)
       const view = { volume: name, from: schemeOf(policy), to: schemeOf(policy) }

@@ -1,7 +1,6 @@
 // Implements `shoal volume flatten`. It estimates the data that a clone inherits, and starts the copy
 // if that fits. The clone's head then does the work, and stops before it takes the last space.
 
-import { trackRewrite } from './rewrite-tasks.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { cloneSourceLabel } from '../../common/labels.ts'
 import { formatSize } from '../../common/units.ts'
@@ -17,6 +16,7 @@ import {
 } from '../../state/lookups.ts'
 import { type DiskSpaces, movementFullRatio } from '../cluster/capacity/disk-space.ts'
 import { roomUnder } from './conversions.ts'
+import { trackRewrite } from './rewrite-tasks.ts'
 import { sparseFactor } from './row-estimate.ts'
 import { measureLayers } from './snapshots/space.ts'
 

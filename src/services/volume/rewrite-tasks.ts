@@ -41,7 +41,10 @@ function kindNamed(name: 'flatten' | 'convert'): TaskKind<Rewrite> {
     ending: endingOf,
     // While the work is listed, `TaskControl` cancels that instead, and the task then finds its outcome.
     cancellation: (state, { volume }) => {
-      throw new ShoalError('refused', `the ${name} task of ${volumeWithId(state, volume)?.name} has just ended`)
+      throw new ShoalError(
+        'refused',
+        `the ${name} task of ${volumeWithId(state, volume)?.name} has just ended`,
+      )
     },
   }
 }
@@ -65,7 +68,9 @@ export function trackRewrite(
     .flatMap(({ name }) => tasksOfKind<Rewrite>(state, name))
     .filter(one => one.data.volume === data.volume)
   const running = earlier.filter(one => progressOf(state, one.data))
-  const same = running.find(one => hasSameGoal(one.data, data) && isVisibleWith(state, starter.prefix, one))
+  const same = running.find(
+    one => hasSameGoal(one.data, data) && isVisibleWith(state, starter.prefix, one),
+  )
   if (same && !isNew) return { task: same.id, writes: [] }
   // A task whose peer has not noticed the end of its work would take the new work for its own.
   const ends = earlier
@@ -84,22 +89,26 @@ function hasSameGoal(one: Rewrite, other: Rewrite): boolean {
 }
 
 function titleOf(state: ClusterState, name: string, data: Rewrite): string {
-  if (data.goal === 'policy') return `the move of ${name} to policy ${policyName(state, data.policy)}`
+  if (data.goal === 'policy')
+    return `the move of ${name} to policy ${policyName(state, data.policy)}`
   return `the ${data.goal === 'flat' ? 'flatten' : 'encryption'} of ${name}`
 }
 
 function progressOf(state: ClusterState, data: Rewrite): Wait | undefined {
   const volume = volumeWithId(state, data.volume)
   if (!volume || !isActive(volume)) return undefined
-  const isWiping = data.goal === 'key' && hasNewKey(volume, data) && wipeOf(state, volume)?.state === 'running'
-  const progress = copyProgress(state, volume) ?? (isWiping ? wipeProgress(state, volume) : undefined)
+  const isWiping =
+    data.goal === 'key' && hasNewKey(volume, data) && wipeOf(state, volume)?.state === 'running'
+  const progress =
+    copyProgress(state, volume) ?? (isWiping ? wipeProgress(state, volume) : undefined)
   return progress && { ...progress, total: 100, unit: 'percent' }
 }
 
 /** Returns how a rewrite has ended. It must have no progress any more. */
 function endingOf(state: ClusterState, data: Rewrite): Ending {
   const volume = volumeWithId(state, data.volume)
-  if (!volume || !isActive(volume)) return cancelled('the volume was deleted before the task had ended', null)
+  if (!volume || !isActive(volume))
+    return cancelled('the volume was deleted before the task had ended', null)
   const shortfall = shortfallOf(state, volume, data)
   return shortfall ?? { state: 'done', result: { volume: volume.name } }
 }
@@ -108,7 +117,9 @@ function shortfallOf(state: ClusterState, volume: VolumeRecord, data: Rewrite): 
   const { name } = volume
   switch (data.goal) {
     case 'flat':
-      return volume.parent ? cancelled(`${name} remains a clone`, `shoal volume flatten ${name}`) : undefined
+      return volume.parent
+        ? cancelled(`${name} remains a clone`, `shoal volume flatten ${name}`)
+        : undefined
     case 'policy': {
       if (volume.policy === data.policy) return undefined
       const again = `shoal volume set ${name} --policy ${policyName(state, data.policy)}`
@@ -117,9 +128,12 @@ function shortfallOf(state: ClusterState, volume: VolumeRecord, data: Rewrite): 
     case 'key': {
       const encrypt = `shoal volume set ${name} --encrypt`
       if (keyIdOf(volume.encryption) === null) return cancelled(`${name} is not encrypted`, encrypt)
-      if (!hasNewKey(volume, data)) return cancelled(`${name} has its old key`, `shoal volume set ${name} --rekey`)
+      if (!hasNewKey(volume, data))
+        return cancelled(`${name} has its old key`, `shoal volume set ${name} --rekey`)
       const isWiped = wipeOf(state, volume)?.state !== 'cancelled'
-      return isWiped ? undefined : cancelled(`the old blocks of ${name} are still on the disks`, encrypt)
+      return isWiped
+        ? undefined
+        : cancelled(`the old blocks of ${name} are still on the disks`, encrypt)
     }
   }
 }

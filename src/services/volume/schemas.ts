@@ -51,7 +51,9 @@ export const ConversionSchema = Model('Conversion', {
   to: SchemeSchema,
   state: Type.Enum(['planned', 'running', 'done']),
   task: Type.Optional(
-    Type.String({ description: 'while it is running; GET /v1/tasks/{id} has its progress and its outcome' }),
+    Type.String({
+      description: 'while it is running; GET /v1/tasks/{id} has its progress and its outcome',
+    }),
   ),
   space: Nullable(
     Model(

@@ -1,9 +1,10 @@
 // The drains that were requested and not cancelled. The state of a disk or peer also shows its health, so a
 // stall or a late report of liveness can overwrite `draining`. The leader then resumes the drain from here.
-import { countReplicas } from '../holdings.ts'
+
 import type { Command } from '../../data/command.ts'
 import { Collection } from '../../data/documents.ts'
 import type { ClusterState } from '../../data/state.ts'
+import { countReplicas } from '../holdings.ts'
 
 /** The disk or peer that is drained. */
 export interface Drained {
@@ -21,12 +22,17 @@ export function recordDrain(state: ClusterState, drained: Drained, isWanted: boo
   const key = keyOf(drained)
   const old = drains.get(state, key)
   if (!isWanted && !old) return []
-  const record = isWanted ? (old ?? { ...drained, replicas: replicasOf(state, drained) }) : undefined
+  const record = isWanted
+    ? (old ?? { ...drained, replicas: replicasOf(state, drained) })
+    : undefined
   return [{ type: 'write_documents', writes: [drains.write(state, key, record)] }]
 }
 
 /** Returns how many replicas a disk or a peer holds, and how many it held at the start of its drain. */
-export function drainProgress(state: ClusterState, drained: Drained): { left: number; total: number } {
+export function drainProgress(
+  state: ClusterState,
+  drained: Drained,
+): { left: number; total: number } {
   const left = replicasOf(state, drained)
   return { left, total: Math.max(left, drains.get(state, keyOf(drained))?.replicas ?? 0) }
 }

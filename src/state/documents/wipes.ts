@@ -66,7 +66,8 @@ export function orderWipe(
  * whether a volume was ever unencrypted. All of these wipes share one pass over the disks.
  */
 export function wipeEarlierBlocks(state: ClusterState): Command[] {
-  const hasKey = (volume: VolumeRecord) => keyIdOf(volume.encryption) !== null || volume.rekey !== null
+  const hasKey = (volume: VolumeRecord) =>
+    keyIdOf(volume.encryption) !== null || volume.rekey !== null
   const writes = state.volumes
     .filter(one => hasKey(one) && hasData(one) && !wipes.get(state, `${one.id}`))
     .slice(0, writesPerCommandMax)

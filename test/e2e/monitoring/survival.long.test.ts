@@ -246,7 +246,11 @@ class Site {
           one => one.severity === 'error' && !errors.includes(one.code),
         )
         const isCopying =
-          tasks.some(task => ['resync', 'rebuild', 'rebalance'].includes(task.kind) && task.state === 'running') || (!this.#layout.dead && volumes.degraded > 0)
+          tasks.some(
+            task =>
+              ['resync', 'rebuild', 'rebalance'].includes(task.kind) && task.state === 'running',
+          ) ||
+          (!this.#layout.dead && volumes.degraded > 0)
         const isExpected = isDeepStrictEqual(
           found.map(one => one.code),
           codes,

@@ -111,6 +111,37 @@ export const scenarios: Record<string, Scenario> = {
       },
     }
   },
+  'convert to another policy': async (site, name) => {
+    const params = { name }
+    await site.run(`policy create ${name} --replicas 3 --pg-count 4`)
+    await site.run(`volume create ${name} --size 1MiB`)
+    const body = { policy: name, dry_run: false }
+    await until('room for the move', () =>
+      apiOf(site.peer('p2').server)
+        .call('volume.set_policy', { params, body: { ...body, dry_run: true } })
+        .then(Boolean),
+    )
+    return {
+      start: async api => ({ task: (await api.call('volume.set_policy', { params, body })).task! }),
+      check: async ({ state, message }) => {
+        assert.is(state, 'done', message!)
+        assert.is((await site.api.call('volume.show', { params })).policy, name)
+      },
+    }
+  },
+  'flatten of a clone': async (site, name) => {
+    const params = { name: `${name}-clone` }
+    await site.run(`volume create ${name} --size 1MiB`)
+    await site.run(`snapshot create ${name}@base`)
+    await site.run(`volume clone ${name}@base ${params.name}`)
+    return {
+      start: async api => ({ task: (await api.call('volume.flatten', { params })).task! }),
+      check: async ({ state, message }) => {
+        assert.is(state, 'done', message!)
+        assert.is((await site.api.call('volume.show', { params })).parent, null)
+      },
+    }
+  },
   'import of a URL': async (site, volume) => {
     const url = await serveFile(await imageOf(site))
     const body = { volume, url, snapshot: 'base', policy: null, block_size: 512 } as const

@@ -1,7 +1,10 @@
 // Checks, for every route, that a request acts on the cluster as it is at its commit. The requests
 // are derived from the table of routes. serial-outcomes.long.test.ts runs all pairs of them.
+
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { routes } from '../../../src/api/contract.ts'
+import type { Route } from '../../../src/api/route.ts'
 import { activateMutant, type Mutant } from '../../../src/common/mutants.ts'
 import { before } from '../../helpers/before.ts'
 import { RequestRaces } from '../../helpers/fixtures/request-races.ts'
@@ -30,6 +33,40 @@ test('a request can be derived for every route that does not use a device or a c
   const invalid = races.requests.filter(one => races.outcomeOf(one) === 'internal')
   assert.equal(
     invalid.map(one => one.title),
+    [],
+  )
+})
+
+const returnsTask = (operation: string) =>
+  /"task(_id)?":/.test(
+    JSON.stringify((routes as unknown as Record<string, Route>)[operation]!.reply),
+  )
+
+test('the work that a request starts has an outcome, and the reply has its ID', async () => {
+  // This work follows from the state of the disks or of a volume, whatever has caused that.
+  const derivedKinds = ['rebuild', 'rebalance', 'drain', 'merge', 'mirror']
+  const [started, faults] = [new Set<string>(), [] as string[]]
+  for (const request of races.effective) {
+    for (const { id, kind, task, started_at } of await races.tasksOf(request)) {
+      if (derivedKinds.includes(kind)) continue
+      started.add(kind)
+      if (!(task ?? started_at) || !returnsTask(request.operation))
+        faults.push(`${request.title}: ${id}`)
+    }
+  }
+  assert.equal(faults, [])
+  assert.ok(
+    ['backup', 'flatten', 'import', 'remove_project'].every(kind => started.has(kind)),
+    [...started].join(),
+  )
+})
+
+test('a route that says that it starts something returns the ID of a task', () => {
+  const starting = Object.entries(routes as unknown as Record<string, Route>)
+    .filter(([, { summary }]) => /\bstart\b|\ba task\b.*\bthat\b|as a task/i.test(summary))
+    .map(([operation]) => operation)
+  assert.equal(
+    starting.filter(operation => !returnsTask(operation)),
     [],
   )
 })

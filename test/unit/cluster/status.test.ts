@@ -1,25 +1,27 @@
 // Tests the health findings of `shoal status` and the next steps that they suggest.
-import { drainTasks } from '../../../src/services/cluster/tasks/drain-tasks.ts'
-import { type CommandOf } from '../../../src/data/command.ts'
-import { withDocument } from '../../../src/data/documents.ts'
-import { recordDrain } from '../../../src/state/documents/drains.ts'
+
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { incidentsOf } from '../../../src/common/incidents.ts'
 import type { Fullness } from '../../../src/common/peer-report.ts'
+import type { CommandOf } from '../../../src/data/command.ts'
+import { withDocument } from '../../../src/data/documents.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import {
   describeFaultTolerance,
   votersView,
 } from '../../../src/services/cluster/membership/voters.ts'
 import { fullnessOf } from '../../../src/services/cluster/peer-reports.ts'
+import { drainTasks } from '../../../src/services/cluster/tasks/drain-tasks.ts'
 import { resyncTasks } from '../../../src/services/cluster/tasks/resync-task.ts'
+import { recordDrain } from '../../../src/state/documents/drains.ts'
 import { applyCommand, overflowEventLog } from '../../helpers/fixtures/apply-command.ts'
 
 import {
   addDisk,
   makeDataStatus,
   makeJoin,
+  makePg,
   makeVolume,
   threePeers,
 } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -556,30 +558,42 @@ status('warns about replicas that violate the failure domain', () => {
   assert.equal(codes(moving), [], 'a member may share a domain with its replacement')
 })
 
-status('a resync has its progress, and a time estimate once its size and its rate are known', () => {
-  const state = threePeers()
-  const stale = makePg(0, [1, 2, 3], [1, 2])
-  state.policies[0]!.pgs = [stale, makePg(1, [1, 2, 3])]
-  const progressOf = (fields: Parameters<typeof makeJoin>[0]) => {
-    const joins = [makeJoin({ total: 4_000, running_ms: 2_000, ...fields })]
-    return resyncTasks(state, { joins }).flatMap(task => [task.done, task.eta_seconds])
-  }
-  assert.equal(progressOf({}), [50, null])
-  assert.equal(progressOf({ done: 1_000 }), [62, 6])
-  assert.equal(progressOf({ done: 1_000, running_ms: 0 }), [62, null])
-  assert.equal(progressOf({ done: 1_000, lists_more: true }), [50, null])
-  stale.out[0]!.full = true
-  assert.equal(progressOf({}), [], 'a full copy is part of the rebuild')
-})
+status(
+  'a resync has its progress, and a time estimate once its size and its rate are known',
+  () => {
+    const state = threePeers()
+    const stale = makePg(0, [1, 2, 3], [1, 2])
+    state.policies[0]!.pgs = [stale, makePg(1, [1, 2, 3])]
+    const progressOf = (fields: Parameters<typeof makeJoin>[0]) => {
+      const joins = [makeJoin({ total: 4_000, running_ms: 2_000, ...fields })]
+      return resyncTasks(state, { joins }).flatMap(task => [task.done, task.eta_seconds])
+    }
+    assert.equal(progressOf({}), [50, null])
+    assert.equal(progressOf({ done: 1_000 }), [62, 6])
+    assert.equal(progressOf({ done: 1_000, running_ms: 0 }), [62, null])
+    assert.equal(progressOf({ done: 1_000, lists_more: true }), [50, null])
+    stale.out[0]!.full = true
+    assert.equal(progressOf({}), [], 'a full copy is part of the rebuild')
+  },
+)
 
 status('a drain counts the replicas that have left', () => {
   const before = threePeers()
-  const [record] = recordDrain(before, { kind: 'disk', id: 3 }, true) as CommandOf<'write_documents'>[]
+  const [record] = recordDrain(
+    before,
+    { kind: 'disk', id: 3 },
+    true,
+  ) as CommandOf<'write_documents'>[]
   const state = withDocument(before, record!.writes[0]!)
   const { pgs } = state.policies[0]!
   state.disks[2]!.state = 'draining'
   pgs[0] = makePg(0, [1, 2])
-  const [task] = drainTasks(state, { isIdle: false, stranded: 0, lacksSpace: false, isPaused: false })
+  const [task] = drainTasks(state, {
+    isIdle: false,
+    stranded: 0,
+    lacksSpace: false,
+    isPaused: false,
+  })
   assert.equal([task!.done, task!.total], [1, pgs.length])
 })
 

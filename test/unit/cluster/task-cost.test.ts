@@ -2,7 +2,6 @@
 // because a time would depend on the load of the machine.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { withDocument } from '../../../src/data/documents.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { restoreTask } from '../../../src/services/protection/backups/restoring/restore-task.ts'
 import { backupTask } from '../../../src/services/protection/backups/writing/backup-task.ts'
@@ -20,18 +19,27 @@ function stateWith(count: number, noteRead: () => void): ClusterState {
   const ids = Array.from({ length: count }, (_, at) => at + 1)
   const counted = <T extends object>(job: T) =>
     new Proxy(job, {
- get: (_, key) => {
- noteRead()
- return Reflect.get(job, key)
- } })
-  const document = (key: string, value: object) => ({ key, version: 1, volume: null, body: JSON.stringify(value) })
+      get: (_, key) => {
+        noteRead()
+        return Reflect.get(job, key)
+      },
+    })
+  const document = (key: string, value: object) => ({
+    key,
+    version: 1,
+    volume: null,
+    body: JSON.stringify(value),
+  })
   const task = (kind: string, volume: number, step: number, data: object) =>
     document(`task/${kind}-${volume}`, { id: `${kind}-${volume}`, kind, step, peer: 1, data })
   state.volumes = ids.map(id => makeVolume(id, `vm${id}`))
   state.documents = ids.flatMap(volume => [
     document(`restore-task/${volume}`, { task: `restore-${volume}`, member: 0 }),
     task('restore', volume, 1, { members: [['a', 'a']] }),
-    task('backup', volume, 0, { target: 't', pending: [{ volume, identity: 'i', phase: 'started' }] }),
+    task('backup', volume, 0, {
+      target: 't',
+      pending: [{ volume, identity: 'i', phase: 'started' }],
+    }),
   ])
   const status = { progress: null, error: null }
   state.sites.restores = ids.map(volume => counted({ volume, is_done: false, status })) as never

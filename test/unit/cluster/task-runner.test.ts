@@ -106,7 +106,10 @@ test('the outcomes leave the copy of the state on a small disk to other records'
   await outcomeOf(await start())
   const state = structuredClone(await fixture.cluster.state(0))
   const outcome = state.documents.find(one => one.key.startsWith('task-outcome/'))!
-  state.documents = Array.from({ length: 100 }, (_, at) => ({ ...outcome, key: `task-outcome/${at}` }))
+  state.documents = Array.from({ length: 100 }, (_, at) => ({
+    ...outcome,
+    key: `task-outcome/${at}`,
+  }))
   const expiredWith = (diskBytes: number, ageMs: number) => {
     const disks = state.disks.map(disk => ({ ...disk, size_bytes: diskBytes }))
     return expiredOutcomes({ ...state, disks, time_ms: state.time_ms + ageMs }).length

@@ -196,13 +196,16 @@ test('the volume of a restore is incomplete until it is done, and a cancellation
 test('the name of a running backup or restore leads to the ID that keeps its outcome', () =>
   simulate(async site => {
     const { stage, cluster, world } = site
-    const idOf = async (id: string) => (await stage.require(cluster, 'task.show', { params: { id } })).task
+    const idOf = async (id: string) =>
+      (await stage.require(cluster, 'task.show', { params: { id } })).task
     await site.setUp(null)
     cluster.ioMsMax = 60_000
     const backup = await stage.require(cluster, 'backup.create', { body: job })
     assert.is(await idOf('backup-db@vault'), backup.task)
     await world.pass(600_000)
-    const restore = await stage.require(cluster, 'backup.restore', { body: { ...job, name: 'new' } })
+    const restore = await stage.require(cluster, 'backup.restore', {
+      body: { ...job, name: 'new' },
+    })
     assert.is(await idOf('restore-new'), restore.task)
   }))
 

@@ -1,8 +1,8 @@
 // The task that keeps the outcome of a peer's replacement. The leader does the work (replacements.ts).
 
-import { taskName } from '../../../state/documents/tasks.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import { replacements } from '../../../state/documents/replacements.ts'
+import { taskName } from '../../../state/documents/tasks.ts'
 import { CancelledElsewhere, type TaskKind, type Wait } from '../../tasks/task-kind.ts'
 import { progressOf } from './plan.ts'
 import type { PeerReplacement, Replacements } from './replacements.ts'

@@ -1,14 +1,13 @@
 // Presents each draining disk and peer, and each replacement of a peer, as a task. Progress is the
 // number of PGs that still have a member there. `Movement` adds these tasks to the task list.
 
-import { type Drained, drainProgress } from '../../../state/documents/drains.ts'
 import type { ClusterState } from '../../../data/state.ts'
+import { type Drained, drainProgress } from '../../../state/documents/drains.ts'
 import {
   type Replacement,
   replacements,
   replacementTaskId,
 } from '../../../state/documents/replacements.ts'
-import { countReplicas } from '../../../state/holdings.ts'
 import { progressOf } from '../replacement/plan.ts'
 import { volumesOf } from '../views.ts'
 import type { TaskView } from './task-view.ts'
@@ -41,7 +40,12 @@ export function drainTasks(state: ClusterState, outlook: DrainOutlook): TaskView
     .filter(peer => peer.state === 'draining' && replacing.every(one => one.old !== peer.id))
     .map(peer => {
       const own = state.disks.filter(disk => disk.peer === peer.id).map(disk => disk.id)
-      return task(`drain-peer-${peer.name}`, `peer ${peer.name}`, { kind: 'peer', id: peer.id }, own)
+      return task(
+        `drain-peer-${peer.name}`,
+        `peer ${peer.name}`,
+        { kind: 'peer', id: peer.id },
+        own,
+      )
     })
   return [
     ...disks,

@@ -15,7 +15,9 @@ export function resyncTasks(state: ClusterState, data: Pick<DataStatus, 'joins'>
   const pgOf = ({ policy, index }: JoinProgress) =>
     state.policies.find(one => one.id === policy)?.pgs[index]
   const joins = data.joins.filter(join => isStale(pgOf(join), join.disk))
-  const joining = pgs.flatMap(pg => (pg.joining && isStale(pg, pg.joining.disk) ? pg.joining.disk : []))
+  const joining = pgs.flatMap(pg =>
+    pg.joining && isStale(pg, pg.joining.disk) ? pg.joining.disk : [],
+  )
   const disks = [...new Set([...joining, ...joins.map(join => join.disk)])].sort((a, b) => a - b)
   if (disks.length === 0) return []
   const count = (isMeant: (pg: PgRecord, disk: number) => boolean) =>
@@ -26,7 +28,8 @@ export function resyncTasks(state: ClusterState, data: Pick<DataStatus, 'joins'>
   const rate = sum(joins, join => (join.running_ms > 0 ? (1000 * join.done) / join.running_ms : 0))
   const bytesLeft = sum(joins, join => join.total - join.done)
   const isAllKnown = measured.length === left
-  const amount = bytesLeft > 0 ? `; ${isAllKnown ? '' : 'at least '}${formatSize(bytesLeft)} to copy` : ''
+  const amount =
+    bytesLeft > 0 ? `; ${isAllKnown ? '' : 'at least '}${formatSize(bytesLeft)} to copy` : ''
   const replicas = left === 1 ? '1 replica is' : `${left} replicas are`
   return [
     {

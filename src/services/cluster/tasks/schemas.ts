@@ -28,7 +28,9 @@ export const TaskSchema = Model('Task', {
   /** PG members that remain to be copied or moved away; null if that does not apply to the task. */
   members_left: Nullable(Type.Integer()),
   task: Type.Optional(
-    Type.String({ description: 'for work that was named instead of its task: the ID that keeps the outcome' }),
+    Type.String({
+      description: 'for work that was named instead of its task: the ID that keeps the outcome',
+    }),
   ),
   started_at: Type.Optional(Type.String({ description: 'set if the task keeps its outcome' })),
   ended_at: Type.Optional(

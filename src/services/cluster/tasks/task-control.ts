@@ -1,9 +1,6 @@
 // Implements `shoal task show`, `pause`, `resume` and `cancel`. It translates the ID of a task into the
 // cluster command that controls it. The API routes call this service.
 
-import { volumeWithId } from '../../../state/lookups.ts'
-import { type Write } from '../../../data/transaction.ts'
-import { pendingConversionOf } from '../../../state/documents/pending-conversions.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { PausableTask } from '../../../data/command.ts'
@@ -13,22 +10,28 @@ import {
   policyName,
   type VolumeRecord,
 } from '../../../data/state.ts'
+import type { Write } from '../../../data/transaction.ts'
 import {
   cancelConversion,
   refuseIfFinished,
   refuseIrreversible,
 } from '../../../state/conversion.ts'
-import { pendingConversions, waitingVolumes } from '../../../state/documents/pending-conversions.ts'
+import {
+  pendingConversionOf,
+  pendingConversions,
+  waitingVolumes,
+} from '../../../state/documents/pending-conversions.ts'
 import { taskName } from '../../../state/documents/tasks.ts'
 import { orderWipe } from '../../../state/documents/wipes.ts'
+import { volumeWithId } from '../../../state/lookups.ts'
 import type { PlacementService } from '../planning/placement-service.ts'
 import type { Replacements } from '../replacement/replacements.ts'
 import { allSweeps } from '../sweeps.ts'
+import { volumesWithWipeTask } from './layer-tasks.ts'
 import { type Movement, rebalanceId, rebuildId } from './movement.ts'
 import type { RecordedTasks } from './recorded-tasks.ts'
 import { idleScrubTask, type RunningScrub, scrubbedDisk } from './scrub-tasks.ts'
 import type { TaskView } from './task-view.ts'
-import { volumesWithWipeTask } from './layer-tasks.ts'
 
 /** Dependencies of `TaskControl`. */
 export interface TaskControlInit {
@@ -63,7 +66,8 @@ export class TaskControl {
     const recorded = await this.#init.recorded.find(id, prefix)
     if (recorded) return recorded
     const requested = await this.#init.recorded.findByWork(id, prefix)
-    const work = prefix === null ? (await this.#init.list()).find(task => task.id === id) : undefined
+    const work =
+      prefix === null ? (await this.#init.list()).find(task => task.id === id) : undefined
     if (work) return requested ? { ...work, task: requested.id } : work
     if (requested) return requested
     if (prefix !== null) throw await this.#noSuchTask(id, prefix)

@@ -1,13 +1,13 @@
 // Measures the space of all volumes on the leader, for the metrics and the limits. At a limit it drops the
 // oldest scheduled snapshot. What it cannot resolve, and the largest users of a pool that is nearly full,
 // it records in the cluster state, from which every peer's status reports them.
-import { volumeWithId } from '../../../state/lookups.ts'
-import { type Command } from '../../../data/command.ts'
+
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import type { Loop, Loops } from '../../../common/loop.ts'
 import { formatSize } from '../../../common/units.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
+import type { Command } from '../../../data/command.ts'
 import {
   type ClusterState,
   expiryTimeMs,
@@ -20,6 +20,7 @@ import {
 import { projectLookup } from '../../../state/documents/projects.ts'
 import { readersOf } from '../../../state/exports/readers.ts'
 import { isLocked } from '../../../state/locks.ts'
+import { volumeWithId } from '../../../state/lookups.ts'
 import { hasTaken, schedulesOf } from '../../../state/schedules/records.ts'
 import { heldSnapshots, reservedVolumes } from '../../../state/sites.ts'
 import {

@@ -194,7 +194,10 @@ function runningOf(state: ClusterState, task: string): RestoreJobRecord[] {
   const [{ restores }, documents] = [state.sites, links.source(state)]
   if (indexes.get(restores)?.documents !== documents) {
     const running = restores.filter(job => !job.is_done)
-    indexes.set(restores, { documents, byTask: Map.groupBy(running, job => linkOf(state, job)?.task) })
+    indexes.set(restores, {
+      documents,
+      byTask: Map.groupBy(running, job => linkOf(state, job)?.task),
+    })
   }
   return indexes.get(restores)!.byTask.get(task) ?? []
 }

@@ -1,7 +1,6 @@
 // The task of the backups of one instant, and the changes of its record (docs/internals/backups.md).
 // `BackupWriter` does the work, and the commit that ends the last member ends the task.
 
-import { volumeWithId } from '../../../../state/lookups.ts'
 import type { ClusterPort } from '../../../../data/cluster-port.ts'
 import type { BackupStep, Command } from '../../../../data/command.ts'
 import { type BackupJobRecord, type ClusterState, isActive } from '../../../../data/state.ts'
@@ -14,6 +13,7 @@ import {
   type QueuedBackup,
 } from '../../../../state/backup-queue.ts'
 import { endTask, taskRecords } from '../../../../state/documents/tasks.ts'
+import { volumeWithId } from '../../../../state/lookups.ts'
 import { volumeById } from '../../../../state/sites.ts'
 import { CancelledElsewhere, type TaskKind, type Wait } from '../../../tasks/task-kind.ts'
 import { jobsWait } from '../../jobs/job-wait.ts'
