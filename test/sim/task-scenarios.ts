@@ -1,8 +1,10 @@
 // One scenario for each kind of task that needs no real disk or image, in the simulated world.
 // test/helpers/scenarios/tasks.ts has the others.
+
 import * as assert from 'uvu/assert'
 import type { TaskOutcome } from '../../src/state/documents/tasks.ts'
 import { sharesOf } from '../../src/state/exports/shares.ts'
+import { ageKey } from './actors/backups.ts'
 import { setUp } from './group-site.ts'
 import { job, type Site } from './site.ts'
 import { blockBytes } from './world/storage.ts'
@@ -81,6 +83,26 @@ export const simulatedScenarios: Record<string, SimulatedScenario> = {
           [state, ...volumes.map(name => contentOf(site, `${name}-again`))],
           ['done', ...volumes.map(name => contentOf(site, name))],
         ),
+    }
+  },
+  'rebuild_cluster from a target': async site => {
+    const { stage, cluster, world } = site
+    world.savesConfigurations = true
+    const lost = stage.addCluster('lost')
+    const access = { endpoint: 'http://s3', access_key_id: 'id', secret_access_key: 'secret' }
+    const target = { name: 'vault', url: 's3://vault', key: ageKey, lock_ms: null, ...access }
+    await stage.require(lost, 'backup_target.add', { body: target })
+    await stage.createVolume(lost, 'db')
+    await stage.require(lost, 'backup.create', { body: job })
+    await world.pass(600_000)
+    const content = String(lost.storage.content(lost.state, lost.state.volumes[0]!))
+    for (const peer of lost.peers) peer.setPowered(false)
+    world.clusters.splice(world.clusters.indexOf(lost), 1)
+    await stage.require(cluster, 'backup_target.add', { body: target })
+    const body = { target: 'vault', cluster: lost.state.cluster_id.slice(0, 8), take_over: true }
+    return {
+      start: () => stage.call(cluster, 'cluster_restore.start', { body }),
+      check: ({ state }) => assert.equal([state, contentOf(site, 'db')], ['done', content]),
     }
   },
   'add_peers to a share': async ({ stage, cluster }) => {

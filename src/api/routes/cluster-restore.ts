@@ -1,4 +1,5 @@
 // The API routes for the rebuild of a lost cluster from a backup target (docs/operating/restoring.md).
+
 import { Type } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import {
@@ -7,7 +8,8 @@ import {
 } from '../../services/protection/backups/targets/schemas.ts'
 import { define } from '../route.ts'
 import { Interval, MirrorSchema, Rate } from './mirrors.ts'
-import { Default, Flag, Name, OrNull } from './schemas.ts'
+import { Default, Flag, Model, Name, OrNull } from './schemas.ts'
+import { TaskId } from './tasks.ts'
 
 const cluster = Type.String({
   pattern: '^[0-9a-f]{8}$',
@@ -46,7 +48,7 @@ export const clusterRestoreRoutes = {
         skip_damaged: Flag('restore what is left of damaged backups'),
         take_over: Flag('that cluster is lost, so continue its backups, mirrors and addresses'),
       }),
-      reply: ClusterRestoreSchema,
+      reply: Model('ClusterRestore', { ...ClusterRestoreSchema.properties, task: TaskId }),
     },
     ({ services, body }) => services.sites.clusterRestores.start(body),
   ),

@@ -82,6 +82,7 @@ export function taskServices(init: ServicesInit, parts: Parts) {
     backupTask(init),
     restoreTask({ cluster, start: wanted => sites.restores.start(wanted) }),
     sites.targetRestores.kind,
+    sites.clusterRestores.kind,
     projectRemovals.kind,
     flattenTask,
     convertTask,

@@ -14,6 +14,7 @@ import type { TaskView } from '../cluster/tasks/task-view.ts'
 import type { Backups } from './backups/backups.ts'
 import { backupJobViews, restoreView, verifyJobView } from './backups/job-views.ts'
 import { manualVerifications } from './backups/manual-verifications.ts'
+import { cancelledRebuild } from './backups/restoring/cluster-restore-task.ts'
 import type { ClusterRestores } from './backups/restoring/cluster-restores.ts'
 import type { SiteContext } from './jobs/job.ts'
 import { type JobView, mirrorView } from './mirrors/mirror-view.ts'
@@ -88,8 +89,7 @@ export class ProtectionTasks {
   #clusterRestore(state: ClusterState): JobTask[] {
     const record = unfinishedRestore(state)
     if (!record) return []
-    const effect = 'what is back stays, and the restores that have begun continue'
-    const cancellation = { effect, run: () => this.#clusterRestores.cancel() }
+    const cancellation = { effect: cancelledRebuild, run: () => this.#clusterRestores.cancel() }
     return [{ view: clusterRestoreView(record), cancellation }]
   }
 

@@ -5,7 +5,13 @@ import { mutant } from '../../common/mutants.ts'
 import { writesPerCommandMax } from '../../data/documents.ts'
 import { type ClusterState, peerName } from '../../data/state.ts'
 import type { Write } from '../../data/transaction.ts'
-import { endTask, type TaskRecord, taskOutcomes, taskRecords } from '../../state/documents/tasks.ts'
+import {
+  endTask,
+  type TaskRecord,
+  taskOutcomes,
+  taskRecords,
+  tasksOfKind,
+} from '../../state/documents/tasks.ts'
 import { runnerOf } from '../../state/sites.ts'
 import type { TaskKind, Wait } from './task-kind.ts'
 
@@ -67,6 +73,23 @@ export function afterStep(state: ClusterState, { record, kind }: Task): Write[] 
   const result = record.ending ? kind.partialResult?.(data, state) : kind.result?.(data)
   const ending = record.ending ?? kind.ending?.(state, data) ?? { state: 'done' }
   return endTask(state, record, { ...ending, ...(result && { result }) })
+}
+
+/**
+ * Sorts tasks whose only step waits for the work of another part. Returns those that still wait, and the writes
+ * that end the others. A request that begins new work must commit those, because a task whose peer has not noticed
+ * the end of its work would take the new work for its own.
+ */
+export function settleFollowers<Data>(
+  state: ClusterState,
+  typed: TaskKind<Data>,
+  isMeant: (data: Data) => boolean = () => true,
+): { waiting: TaskRecord<Data>[]; writes: Write[] } {
+  const kind = typed as unknown as TaskKind
+  const records = tasksOfKind<Data>(state, kind.name).filter(one => isMeant(one.data))
+  const waiting = records.filter(record => waitOf(state, { record, kind }))
+  const ended = records.filter(record => !waiting.includes(record))
+  return { waiting, writes: ended.flatMap(record => afterStep(state, { record, kind })) }
 }
 
 /** Returns whether the record `now` still asks for the attempt that began with the record `then`. */

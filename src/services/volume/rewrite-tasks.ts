@@ -7,17 +7,16 @@ import { type ClusterState, isActive, policyName, type VolumeRecord } from '../.
 import type { Write } from '../../data/transaction.ts'
 import {
   type Ending,
-  endTask,
   isVisibleWith,
   newTaskId,
   startTask,
-  tasksOfKind,
   toTaskError,
 } from '../../state/documents/tasks.ts'
 import { keyIdOf, wipeOf } from '../../state/documents/wipes.ts'
 import { volumeWithId } from '../../state/lookups.ts'
 import { copyProgress, wipeProgress } from '../cluster/tasks/layer-tasks.ts'
 import type { TaskKind, Wait } from '../tasks/task-kind.ts'
+import { settleFollowers } from '../tasks/task-steps.ts'
 
 /** The data of a task's record: the ID of the volume, and what it is to become. */
 export type Rewrite = { volume: number } & (
@@ -64,23 +63,18 @@ export function trackRewrite(
   { isNew, ...starter }: Starter & { isNew: boolean },
 ): { task: string; writes: Write[] } {
   const kind = data.goal === 'flat' ? flattenTask : convertTask
-  const earlier = [flattenTask, convertTask]
-    .flatMap(({ name }) => tasksOfKind<Rewrite>(state, name))
-    .filter(one => one.data.volume === data.volume)
-  const running = earlier.filter(one => progressOf(state, one.data))
-  const same = running.find(
-    one => hasSameGoal(one.data, data) && isVisibleWith(state, starter.prefix, one),
+  const settled = [flattenTask, convertTask].map(one =>
+    settleFollowers(state, one, ({ volume }) => volume === data.volume),
   )
+  const same = settled
+    .flatMap(one => one.waiting)
+    .find(one => hasSameGoal(one.data, data) && isVisibleWith(state, starter.prefix, one))
   if (same && !isNew) return { task: same.id, writes: [] }
-  // A task whose peer has not noticed the end of its work would take the new work for its own.
-  const ends = earlier
-    .filter(one => !running.includes(one))
-    .flatMap(one => endTask(state, one, endingOf(state, one.data)))
   const { name } = volumeWithId(state, data.volume)!
   const id = newTaskId(`${kind.name}-${name}`)
   const title = titleOf(state, name, data)
   const start = startTask(state, { id, kind, title, data, destinations: [], ...starter })
-  return { task: id, writes: [...ends, start] }
+  return { task: id, writes: [...settled.flatMap(one => one.writes), start] }
 }
 
 function hasSameGoal(one: Rewrite, other: Rewrite): boolean {

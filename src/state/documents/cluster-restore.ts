@@ -55,6 +55,11 @@ export const latestRestore = 'latest'
 /** The ID of the job that rebuilds a lost cluster, which is also that of its task. */
 export const clusterRestoreId = 'cluster-restore'
 
+/** Returns whether the job of a rebuild has work. */
+export function isUnderWay({ state }: ClusterRestoreRecord): boolean {
+  return state === 'running' || state === 'stalled'
+}
+
 /**
  * Returns the latest rebuild, unless it is complete. A problem of a mirror is omitted once that mirror
  * exists and is not paused, because the operator can solve it without repeating the rebuild.

@@ -63,7 +63,10 @@ test('a removal with the backups deletes nothing while one of them is exported',
     await site.setUp(null)
     await createLab(site, 'lab-a')
     const source = { target: 'vault', volume: 'lab-a', chain: 'c', sequence: 0, snapshot: 's' }
-    const exported = { source, peer: 1, size: 4096, block_size: 512 }
+    // A running peer would start a real process to serve the export.
+    cluster.peer(3)!.setPowered(false)
+    await site.world.outside.sleep(30_000)
+    const exported = { source, peer: 3, size: 4096, block_size: 512 }
     const writes = [backupExports.write(cluster.state, 'e', exported)]
     cluster.commit({ type: 'write_documents', writes }, 'client')
     for (const dry_run of [true, false]) {

@@ -110,10 +110,10 @@ test('a move that release 3.0 has begun gets a task when it is requested again',
 })
 
 test('an encryption ends after its wipe, and says so if that was cancelled', async () => {
-  const key = { id: 'a'.repeat(32), wrapper: 'b'.repeat(32), wrapped: 'c'.repeat(160) }
+  const key = { id: '01'.repeat(8), wrapper: '02'.repeat(8), sealed: '03'.repeat(92) }
   const { id: volume } = volumeNamed('lab-db')
   await site.cluster.change(wipes.edit(`${volume}`, () => ({ key: null, state: 'done' }), volume))
-  await change({ encryption: { kind: 'encrypted', key } as never })
+  await change({ encryption: { kind: 'encrypted', key } })
   const { task } = await site.api.call('volume.encrypt', {
     params,
     body: { rekey: false, dry_run: false },

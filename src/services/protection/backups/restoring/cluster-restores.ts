@@ -1,6 +1,7 @@
 // The job that rebuilds a lost cluster in this one (docs/internals/backups.md). It keeps the request and its
 // progress in the cluster state. `SiteContext.restoreCluster` does the work, as a client of this peer's
 // API.
+
 import { ShoalError } from '../../../../common/errors.ts'
 import { systemRandom } from '../../../../common/random.ts'
 import type { DocumentWrite } from '../../../../data/command.ts'
@@ -11,12 +12,17 @@ import {
   type ClusterRestoreRequest,
   clusterRestoreId,
   clusterRestores,
+  isUnderWay,
   latestRestore,
 } from '../../../../state/documents/cluster-restore.ts'
+import { newTaskId, startTask } from '../../../../state/documents/tasks.ts'
 import { ownSchedules, scheduleWrites } from '../../../../state/schedules/records.ts'
+import type { TaskKind } from '../../../tasks/task-kind.ts'
+import { settleFollowers } from '../../../tasks/task-steps.ts'
 import type { Job, SiteContext } from '../../jobs/job.ts'
 import { withheldSchedules } from '../format/settings.ts'
 import { findTarget } from '../targets/targets.ts'
+import { clusterRestoreTask } from './cluster-restore-task.ts'
 
 /**
  * The limits on the problems that the record of a rebuild lists. They keep the record within the
@@ -25,38 +31,51 @@ import { findTarget } from '../targets/targets.ts'
 const problemsMax = 40
 const textLengthMax = 400
 
-/** Returns whether the job of a rebuild has work. */
-export function isUnderWay({ state }: ClusterRestoreRecord): boolean {
-  return state === 'running' || state === 'stalled'
-}
-
 /** The service for the rebuild of a cluster. */
 export class ClusterRestores {
+  readonly kind: TaskKind<object>
   readonly #context: SiteContext
 
   constructor(context: SiteContext) {
+    this.kind = clusterRestoreTask(context.cluster)
     this.#context = context
   }
 
   /**
-   * Starts a rebuild, or continues it with these options.
+   * Starts a rebuild, or continues it with these options. The result has the ID of its task.
    * @throws ShoalError `not_found` for the target; `busy` while another cluster is being rebuilt.
    */
-  async start(request: ClusterRestoreRequest): Promise<ClusterRestoreRecord> {
+  async start(request: ClusterRestoreRequest): Promise<ClusterRestoreRecord & { task: string }> {
     const progress: ClusterRestoreProgress = { state: 'running', done: 0, total: 0, problems: [] }
     const record = { id: systemRandom.hex(8), request, ...progress, error: null }
-    await this.#context.cluster.change(
-      clusterRestores.edit(latestRestore, (old, state) => {
-        findTarget(state, request.target)
-        const isSame =
-          old?.request.target === request.target && old.request.cluster === request.cluster
-        if (!old || isSame || !isUnderWay(old)) return record
+    const id = newTaskId(clusterRestoreId)
+    return this.#context.cluster.change(state => {
+      findTarget(state, request.target)
+      const old = clusterRestores.get(state, latestRestore)
+      const isSame =
+        old?.request.target === request.target && old.request.cluster === request.cluster
+      if (old && !isSame && isUnderWay(old)) {
         throw new ShoalError('busy', `another rebuild from ${old.request.target} is running`, {
           next: `wait for it, or end it: shoal task cancel ${clusterRestoreId}`,
         })
-      }),
-    )
-    return record
+      }
+      const { waiting, writes } = settleFollowers(state, this.kind)
+      const title = `the rebuild of cluster ${request.cluster} from ${request.target}`
+      // The projects that it writes into are those which it creates.
+      const task = {
+        id,
+        kind: this.kind,
+        title,
+        data: {},
+        peer: this.#context.selfId()!,
+        destinations: [],
+      }
+      if (waiting.length === 0) writes.push(startTask(state, task))
+      return {
+        writes: [...writes, clusterRestores.write(state, latestRestore, record)],
+        reply: () => ({ ...record, task: waiting[0]?.id ?? id }),
+      }
+    })
   }
 
   /** Returns the latest rebuild, or undefined if there was none or it was cancelled. */
