@@ -3,7 +3,8 @@
 
 import * as assert from 'uvu/assert'
 import type { TaskOutcome } from '../../src/state/documents/tasks.ts'
-import { sharesOf } from '../../src/state/exports/shares.ts'
+import { sharesOf, withOutcome } from '../../src/state/exports/shares.ts'
+import { workloadWrite } from '../../src/state/exports/workloads.ts'
 import { ageKey } from './actors/backups.ts'
 import { setUp } from './group-site.ts'
 import { job, type Site } from './site.ts'
@@ -103,6 +104,43 @@ export const simulatedScenarios: Record<string, SimulatedScenario> = {
     return {
       start: () => stage.call(cluster, 'cluster_restore.start', { body }),
       check: ({ state }) => assert.equal([state, contentOf(site, 'db')], ['done', content]),
+    }
+  },
+  'maintain_share by a trim': async ({ stage, cluster, world }) => {
+    const place = { address: '10.0.0.99/24', networks: ['10.0.0.0/24'], size: 512 * blockBytes }
+    await stage.require(cluster, 'share.create', {
+      body: { name: 'docs', protocol: 'nfs', peers: ['a3'], ...place },
+    })
+    // The simulated owner has no file system, so it is paused, and the test records the result in its place.
+    const finish = () => {
+      const share = sharesOf(cluster.state)[0]!
+      const outcome = {
+        id: share.maintenance!.task!.id,
+        result: 'trimmed',
+        message: '',
+        peer: 'a3',
+        time_ms: 0,
+      } as const
+      const maintenance = withOutcome(share.maintenance!, outcome)
+      cluster.commit(
+        {
+          type: 'write_documents',
+          writes: [workloadWrite(cluster.state, share, { ...share, maintenance })],
+        },
+        'client',
+      )
+      cluster.peer(3)!.control!.setPaused(false)
+    }
+    return {
+      start: async () => {
+        cluster.peer(3)!.control!.setPaused(true)
+        const { control } = cluster.peer(1)!
+        control!.run(() => void control!.services.shares.trim('docs'))
+        await world.outside.sleep(1_000)
+        finish()
+        await world.settle()
+      },
+      check: ({ state, result }) => assert.equal([state, result?.result], ['done', 'trimmed']),
     }
   },
   'add_peers to a share': async ({ stage, cluster }) => {

@@ -1,5 +1,6 @@
 // The API routes for the floating services: workloads, shares and NVMe exports. The `export.*` routes
 // list and delete the latter together with the other exports.
+
 import { json } from 'node:stream/consumers'
 import { Type } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
@@ -22,6 +23,7 @@ import {
   ReuseName,
   Secret,
 } from './schemas.ts'
+import { TaskId } from './tasks.ts'
 
 const sessionsTimeoutMs = 15_000
 /** The lifetime of the snapshot that precedes a repair. */
@@ -56,7 +58,11 @@ const commonFields = {
 }
 
 const taskFields = { id: Type.String(), kind: Type.Enum(['check', 'repair', 'trim']) }
-const RequestedTaskSchema = Model('ShareTask', { volume: Type.String(), ...taskFields })
+const RequestedTaskSchema = Model('ShareTask', {
+  volume: Type.String(),
+  ...taskFields,
+  task: TaskId,
+})
 
 const OutcomeSchema = Model('ShareTaskOutcome', {
   id: Type.String({ description: 'that of the task' }),

@@ -17,6 +17,7 @@ import { scrubTasks } from '../../services/cluster/tasks/scrub-tasks.ts'
 import { TaskControl } from '../../services/cluster/tasks/task-control.ts'
 import { type TaskView, taskView } from '../../services/cluster/tasks/task-view.ts'
 import { Secrets } from '../../services/credentials/secrets.ts'
+import { maintenanceTask } from '../../services/failover/operations/maintenance-task.ts'
 import {
   checkTargets,
   deleteProjectBackups,
@@ -86,6 +87,7 @@ export function taskServices(init: ServicesInit, parts: Parts) {
     projectRemovals.kind,
     flattenTask,
     convertTask,
+    maintenanceTask,
   ] as unknown as TaskKind[]
   const recorded = new RecordedTasks(cluster, kinds)
   const controlled = { ...parts, protection: sites.tasks, recorded }

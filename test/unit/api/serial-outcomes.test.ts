@@ -66,8 +66,18 @@ test('a route that says that it starts something returns the ID of a task', () =
     .filter(([, { summary }]) => /^start\b|\band start\b|as a task/i.test(summary))
     .map(([operation]) => operation)
   // These report their results through routes of their own. Add no further one.
-  const older = ['volume.scrub', 'disk.check', 'volume.compress', 'replica.begin', 'backup.test_restore', 'qualify.start_drill']
-  assert.equal(starting.filter(operation => !returnsTask(operation) && !older.includes(operation)), [])
+  const older = [
+    'volume.scrub',
+    'disk.check',
+    'volume.compress',
+    'replica.begin',
+    'backup.test_restore',
+    'qualify.start_drill',
+  ]
+  assert.equal(
+    starting.filter(operation => !returnsTask(operation) && !older.includes(operation)),
+    [],
+  )
 })
 
 test('a request whose object is deleted or renamed before its commit does what it does after that', async () => {

@@ -202,6 +202,7 @@ test('one task is pending at a time, and disabling the share cancels it', async 
     assert.match(await api.call('share.trim', { params }).then(String, String), 'is running')
     assert.is((await set({ enabled: false, force: true })).task, null)
     assert.match(await check(true).then(String, String), 'is disabled')
+    assert.is((await api.call('task.show', { params: { id: task.task } })).kind, 'maintain_share')
   } finally {
     await close()
   }

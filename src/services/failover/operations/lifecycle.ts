@@ -95,13 +95,13 @@ export function possibleCandidates(state: ClusterState): PeerRecord[] {
 export class Lifecycle {
   readonly cluster: ClusterPort
   readonly trials: PeerTrials
-  readonly #selfId: () => number | null
+  readonly selfId: () => number | null
   readonly #holdMs: number
 
   constructor(cluster: ClusterPort, selfId: () => number | null, holdMs: number) {
     this.cluster = cluster
     this.trials = new PeerTrials(cluster, selfId)
-    this.#selfId = selfId
+    this.selfId = selfId
     this.#holdMs = holdMs
   }
 
@@ -398,7 +398,7 @@ export class Lifecycle {
   async sessions({ state, service }: Found<Service>, ask: AskSessions): Promise<Sessions> {
     if (service.owner === null) return []
     const { name } = volumeWithId(state, service.volume)!
-    if (service.owner === this.#selfId()) return connectionsOf(service, service.owner)
+    if (service.owner === this.selfId()) return connectionsOf(service, service.owner)
     return ask(peerName(state, service.owner), name)
   }
 
@@ -406,7 +406,7 @@ export class Lifecycle {
   async localSessions(name: string): Promise<string[]> {
     const state = await this.cluster.state()
     const service = serviceOf(state, findVolume(state, name).id)
-    return service ? connectionsOf(service, this.#selfId()) : []
+    return service ? connectionsOf(service, this.selfId()) : []
   }
 
   async #current(volume: number): Promise<Found<Service>> {

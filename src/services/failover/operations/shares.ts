@@ -36,6 +36,7 @@ import {
   type Lifecycle,
   possibleCandidates,
 } from './lifecycle.ts'
+import { trackMaintenance } from './maintenance-task.ts'
 import { shareView } from './view.ts'
 import { refuseIfReserved, requireUnclaimed } from './workloads.ts'
 
@@ -241,15 +242,27 @@ export class Shares {
    */
   async #request({ state, service }: Found<Share>, task: ShareTask, prepare: () => Promise<void>) {
     const volume = serviceName(state, service)
-    let chosen = chooseTask(volume, service, service.maintenance?.task, task)
-    if (chosen === task) {
-      await prepare()
-      await updateMaintenance(this.#lifecycle.cluster, service, (record, current) => {
-        chosen = chooseTask(volume, current, record.task, task)
-        return { ...record, task: chosen }
-      })
-    }
-    return { volume, id: chosen.id, kind: chosen.kind }
+    const isPrepared = chooseTask(volume, service, service.maintenance?.task, task) === task
+    if (isPrepared) await prepare()
+    const { cluster, selfId } = this.#lifecycle
+    return cluster.change(now => {
+      const share = sharesOf(now).find(one => one.identity === service.identity)
+      if (!share) throw new ShoalError('not_found', `share ${volume} has been deleted meanwhile`)
+      const chosen = chooseTask(volume, share, share.maintenance?.task, task)
+      if (chosen === task && !isPrepared)
+        throw new ShoalError('conflict', `the ${task.kind} of share ${volume} has just ended`, {
+          next: `shoal share show ${volume}`,
+        })
+      const maintenance = { ...share.maintenance, task: chosen }
+      const tracked = trackMaintenance(now, share, chosen, selfId()!)
+      return {
+        writes: [
+          ...(chosen === task ? [workloadWrite(now, share, { ...share, maintenance })] : []),
+          ...tracked.writes,
+        ],
+        reply: () => ({ volume, id: chosen.id, kind: chosen.kind, task: tracked.task }),
+      }
+    })
   }
 
   /** Deletes a share, and keeps its volume. @throws As `Lifecycle.delete`. */
