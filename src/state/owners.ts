@@ -1,5 +1,5 @@
-// Deletes the documents of an object together with that object (docs/internals/cluster-state.md). A collection
-// names its owner with `ownedBy`, and the admission adds these writes to every transaction.
+// Deletes the documents of an object together with that object (docs/internals/cluster-state.md). A
+// collection names its owner with `ownedBy`, and the admission adds these writes to every transaction.
 import type { Command } from '../data/command.ts'
 import { documentsOwnedBy, writeCommands } from '../data/documents.ts'
 import type { Referent } from '../data/references.ts'

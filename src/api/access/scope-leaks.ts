@@ -91,7 +91,10 @@ export function tasksInScope(caller: Caller, tasks: TaskView[]): TaskView[] {
   })
 }
 
-/** Returns a task that the caller has started. A running flatten or change loses its message, as in the list. */
+/**
+ * Returns a task that the caller has started. A running flatten or change loses its message, as in the
+ * list.
+ */
 export function ownTask(caller: Caller, task: TaskView): TaskView {
   const isSweep = ['flatten', 'convert'].includes(task.kind) && task.ended_at === undefined
   if (caller.prefix === null || !isSweep) return task

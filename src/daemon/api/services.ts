@@ -153,6 +153,7 @@ export function buildServices(init: ServicesInit): Services {
   const recycleBin = new RecycleBin(cluster, usage, capacity)
   const ofTasks = taskServices(init, { ...parts, ...space, recycleBin })
   const scrubs = async () => (await readDiskReports(cluster, peer)).scrubs()
+  const forRewrites = { spaces, seen, usage, presenceOf, selfId: () => peer.peerId }
   const services: Services = {
     ...access,
     ...members,
@@ -167,14 +168,8 @@ export function buildServices(init: ServicesInit): Services {
     volumes,
     compression: new Compression(cluster),
     recycleBin,
-    conversions: new Conversions(cluster, {
-      spaces,
-      seen,
-      usage,
-      presenceOf,
-      selfId: () => peer.peerId,
-    }),
-    flattens: new Flattens(cluster, { spaces, seen, selfId: () => peer.peerId }),
+    conversions: new Conversions(cluster, forRewrites),
+    flattens: new Flattens(cluster, forRewrites),
     snapshots,
     ...space,
     clones: new Clones(cluster, { snapshots, random: systemRandom, presenceOf }),

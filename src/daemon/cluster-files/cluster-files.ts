@@ -187,7 +187,10 @@ function partialResult({ total = 0, made = 0, applied = [], unfinished }: Applic
   return { made, total, applied, ...(unfinished && { unfinished }) }
 }
 
-/** Returns the names that a file writes to. A project that it deletes is left out, or its own task would keep it. */
+/**
+ * Returns the names that a file writes to. A project that it deletes is left out, or its own task
+ * would keep it.
+ */
 function changedNames(state: ClusterState, changes: Change[], { prefix }: Caller): string[] {
   const prefixOf = ({ name }: Change) => projects.get(state, name)?.prefix ?? name
   const deleted = changes

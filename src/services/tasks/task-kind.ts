@@ -39,7 +39,8 @@ export interface Step<Data> {
   /** Says what the step does, such as "copying the image". */
   title: string
   /**
-   * Refuses a task that would fail at this step. `startTask` runs the checks of all steps, also for a dry run.
+   * Refuses a task that would fail at this step. `startTask` runs the checks of all steps, also for a
+   * dry run.
    * @throws ShoalError
    */
   check?: (state: ClusterState, data: Data) => void

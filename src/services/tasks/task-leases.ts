@@ -1,6 +1,6 @@
-// Takes a task away from a peer whose control process hangs (docs/internals/tasks.md). The cluster state shows
-// only whether the data process is up. A peer therefore renews the record of each task that it should be
-// working on, and a voter takes over one whose record has stopped changing.
+// Takes a task away from a peer whose control process hangs (docs/internals/tasks.md). The cluster
+// state shows only whether the data process is up. A peer therefore renews the record of each task that
+// it should be working on, and a voter takes over one whose record has stopped changing.
 
 import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../../common/clock.ts'

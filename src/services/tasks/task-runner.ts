@@ -36,7 +36,10 @@ import {
 const passGapMs = { min: 50, max: 60_000 }
 const backoff = new Backoff(1_000, 30_000)
 const reportMs = 2_000
-/** How long an obsolete attempt may take to stop. After that it is left behind, and its fence keeps it harmless. */
+/**
+ * How long an obsolete attempt may take to stop. After that it is left behind, and its fence keeps it
+ * harmless.
+ */
 const stopMs = 10_000
 /** The greatest age at which the cached cluster state is used. Any change invalidates it earlier. */
 const stateAgeMsMax = 10_000
@@ -156,7 +159,10 @@ export class TaskRunner {
     this.wake()
   }
 
-  /** Waits for an attempt, but only for `stopMs` after `signal`. A step that hangs must not block its undo. */
+  /**
+   * Waits for an attempt, but only for `stopMs` after `signal`. A step that hangs must not block its
+   * undo.
+   */
   async #unlessHung(attempt: Promise<void>, signal: AbortSignal): Promise<void> {
     const givenUp = Promise.withResolvers<void>()
     let cancelTimer: (() => void) | undefined

@@ -20,8 +20,8 @@ export const outcomeLifetimeMs = 7 * 86_400_000
 /** The most outcomes that are kept. The oldest go first. */
 export const outcomesMax = 1_000
 /**
- * The bytes of the smallest disk for each character that the outcomes may take. A disk has a 4096th of its size
- * for its copy of the cluster state, and the outcomes get an eighth of that.
+ * The bytes of the smallest disk for each character that the outcomes may take. A disk has a 4096th of
+ * its size for its copy of the cluster state, and the outcomes get an eighth of that.
  */
 const diskBytesPerCharacter = 8 * 4096
 /** How long an outcome is kept even without room for it, so that a client which waits for it can read it. */
@@ -33,7 +33,10 @@ export interface Task {
   kind: TaskKind
 }
 
-/** Returns the unfinished tasks. One of an unknown kind is left to the peers of the release that has started it. */
+/**
+ * Returns the unfinished tasks. One of an unknown kind is left to the peers of the release that has
+ * started it.
+ */
 export function tasksIn(state: ClusterState, kinds: readonly TaskKind[]): Task[] {
   return [...taskRecords.all(state).values()].flatMap(record => {
     const kind = kinds.find(one => one.name === record.kind)
@@ -76,9 +79,9 @@ export function afterStep(state: ClusterState, { record, kind }: Task): Write[] 
 }
 
 /**
- * Sorts tasks whose only step waits for the work of another part. Returns those that still wait, and the writes
- * that end the others. A request that begins new work must commit those, because a task whose peer has not noticed
- * the end of its work would take the new work for its own.
+ * Sorts tasks whose only step waits for the work of another part. Returns those that still wait, and
+ * the writes that end the others. A request that begins new work must commit those, because a task
+ * whose peer has not noticed the end of its work would take the new work for its own.
  */
 export function settleFollowers<Data>(
   state: ClusterState,

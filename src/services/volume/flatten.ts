@@ -47,7 +47,8 @@ export class Flattens {
 
   /**
    * Starts copying the parent's data into a clone. Idempotent. Returns the clone, the ID of the task, and
-   * the estimate, which is null if the clone is flat already or some disks have not reported. A dry run only checks.
+   * the estimate, which is null if the clone is flat already or some disks have not reported. A dry run
+   * only checks.
    * @throws ShoalError `conflict` if the volume is no clone; `no_space` if the data may not fit,
    *   unless `force` is set.
    */

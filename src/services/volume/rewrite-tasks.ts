@@ -1,5 +1,5 @@
-// The tasks of a flatten and of a change of policy or key (docs/internals/tasks.md). The volume's head does the
-// work. A task waits for it, and then reads its outcome from the volume.
+// The tasks of a flatten and of a change of policy or key (docs/internals/tasks.md). The volume's head
+// does the work. A task waits for it, and then reads its outcome from the volume.
 
 import { ShoalError } from '../../common/errors.ts'
 import type { Caller } from '../../common/roles.ts'
@@ -54,8 +54,9 @@ export const flattenTask = kindNamed('flatten')
 export const convertTask = kindNamed('convert')
 
 /**
- * Returns the ID of the task that keeps the outcome of a rewrite, and the writes for the commit that begins the
- * rewrite. If it has begun earlier, so that it is not `isNew`, a task that the caller can see is used again.
+ * Returns the ID of the task that keeps the outcome of a rewrite, and the writes for the commit that
+ * begins the rewrite. If it has begun earlier, so that it is not `isNew`, a task that the caller can
+ * see is used again.
  */
 export function trackRewrite(
   state: ClusterState,

@@ -1,5 +1,5 @@
-// Binds a task to the projects into which it will write (docs/internals/tasks.md). A volume that does not exist
-// yet has only a name, and a later project with the same prefix would get it.
+// Binds a task to the projects into which it will write (docs/internals/tasks.md). A volume that does
+// not exist yet has only a name, and a later project with the same prefix would get it.
 
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterState } from '../../data/state.ts'

@@ -39,7 +39,10 @@ export interface TaskRecord<Data = unknown> extends TaskHeader {
   step: number
   /** The ID of the peer that runs it. */
   peer: number
-  /** Set by a peer that keeps the record changing while it works on the task. It is void for any other peer. */
+  /**
+   * Set by a peer that keeps the record changing while it works on the task. It is void for any other
+   * peer.
+   */
   lease?: { peer: number; renewals: number }
   /** The names of its destinations. A record of release 3.0 lacks them. */
   destinations?: string[]
@@ -88,7 +91,10 @@ export interface NewTask<Data>
   id: string
   /** Its `TaskKind`. The name alone will do if no step has a check. */
   kind: { name: string; steps?: readonly { check?: (state: ClusterState, data: Data) => void }[] }
-  /** What it will write to by name, from `destinationsOf`. Objects that it knows by their IDs need no entry. */
+  /**
+   * What it will write to by name, from `destinationsOf`. Objects that it knows by their IDs need no
+   * entry.
+   */
   destinations: readonly Destination[]
   /** The position of its first step, if the request commits the work of the earlier ones. */
   step?: number

@@ -38,8 +38,8 @@ export function checkNoTaskOutlivesProject(referee: Referee, { before, after }: 
 }
 
 /**
- * Checks that a peer whose control process has hung for longer than a lease holds no task that has work to do.
- * That is one which is being undone, or has not started its restores.
+ * Checks that a peer whose control process has hung for longer than a lease holds no task that has work
+ * to do. That is one which is being undone, or has not started its restores.
  */
 export function checkNoTaskHeld(referee: Referee, { state }: Cluster, hung: number): void {
   for (const { id, kind, peer, step, ending } of taskRecords.all(state).values())

@@ -1,5 +1,5 @@
-// Tests that a pass of the runner costs in proportion to its tasks. It counts the reads of the records of jobs,
-// because a time would depend on the load of the machine.
+// Tests that a pass of the runner costs in proportion to its tasks. It counts the reads of the records
+// of jobs, because a time would depend on the load of the machine.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { ClusterState } from '../../../src/data/state.ts'

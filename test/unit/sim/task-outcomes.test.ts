@@ -66,7 +66,10 @@ for (const [title, scenario] of Object.entries(simulatedScenarios)) {
   })
 }
 
-/** Stops the control process of a task's peer after the commit that starts the task. Its data process runs on. */
+/**
+ * Stops the control process of a task's peer after the commit that starts the task. Its data process
+ * runs on.
+ */
 function hangAtStart(scenario: SimulatedScenario): Promise<void> {
   return simulate(async site => {
     const { cluster, world } = site

@@ -1,5 +1,5 @@
-// Tests that a task stays with the project for which it was started, and that its request runs the checks of its
-// steps. No runner is started, so each task stays at its first step.
+// Tests that a task stays with the project for which it was started, and that its request runs the
+// checks of its steps. No runner is started, so each task stays at its first step.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { ApiClient } from '../../../src/api/client.ts'

@@ -1,5 +1,5 @@
-// Tests the tasks of a flatten and of a change of policy or key, and the loops that delete snapshots, on the real
-// state machine. The tests finish the work themselves, in place of the volume's head.
+// Tests the tasks of a flatten and of a change of policy or key, and the loops that delete snapshots,
+// on the real state machine. The tests finish the work themselves, in place of the volume's head.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { systemClock } from '../../../src/common/clock.ts'

@@ -1,5 +1,5 @@
-// The checks of the steps that remove a project (removal-task.ts). Each refuses what its step may not end, and
-// all of them run before anything is deleted.
+// The checks of the steps that remove a project (removal-task.ts). Each refuses what its step may not
+// end, and all of them run before anything is deleted.
 import { ShoalError } from '../../../common/errors.ts'
 import { type ClusterState, peerName, snapshotsOf } from '../../../data/state.ts'
 import { backupExports } from '../../../state/documents/backup-exports.ts'

@@ -1,5 +1,5 @@
-// Presents the replicas that catch up after an absence as one task. The replicas that are copied in full belong
-// to the rebuild or the rebalance (movement.ts).
+// Presents the replicas that catch up after an absence as one task. The replicas that are copied in
+// full belong to the rebuild or the rebalance (movement.ts).
 import { needsFullRebuild } from '../../../common/shards.ts'
 import { formatSize } from '../../../common/units.ts'
 import type { DataStatus, JoinProgress } from '../../../data/protocol.ts'
@@ -7,8 +7,8 @@ import type { ClusterState, PgRecord } from '../../../data/state.ts'
 import type { TaskView } from './task-view.ts'
 
 /**
- * Returns the task `resync` while a disk catches up. Its progress is the share of the replicas on those disks that
- * are in sync. The bytes that a replica lacks are known only once its join has begun.
+ * Returns the task `resync` while a disk catches up. Its progress is the share of the replicas on those
+ * disks that are in sync. The bytes that a replica lacks are known only once its join has begun.
  */
 export function resyncTasks(state: ClusterState, data: Pick<DataStatus, 'joins'>): TaskView[] {
   const pgs = state.policies.flatMap(policy => policy.pgs)

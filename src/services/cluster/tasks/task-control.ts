@@ -127,7 +127,10 @@ export class TaskControl {
     return { ...task, state: 'cancelled', message: effect, rate: null, eta_seconds: null }
   }
 
-  /** Returns the listed work of a rewrite, which the head's commands pause and cancel. Other tasks stay as they are. */
+  /**
+   * Returns the listed work of a rewrite, which the head's commands pause and cancel. Other tasks stay
+   * as they are.
+   */
   async #controlled(task: TaskView): Promise<TaskView> {
     if (!isRewrite(task) || task.started_at === undefined) return task
     const names = await this.#init.recorded.workOf(task.id)

@@ -1,6 +1,7 @@
-// The task that keeps the outcome of the rebuild of a lost cluster. The job of cluster-restores.ts does the work.
+// The task that keeps the outcome of the rebuild of a lost cluster. The job of cluster-restores.ts does
+// the work.
+
 import { ShoalError } from '../../../../common/errors.ts'
-import type { ClusterPort } from '../../../../data/cluster-port.ts'
 import type { ClusterState } from '../../../../data/state.ts'
 import {
   clusterRestoreId,
@@ -10,13 +11,14 @@ import {
 } from '../../../../state/documents/cluster-restore.ts'
 import { type Ending, toTaskError } from '../../../../state/documents/tasks.ts'
 import type { TaskKind, Wait } from '../../../tasks/task-kind.ts'
+import type { SiteContext } from '../../jobs/job.ts'
 import { jobsWait } from '../../jobs/job-wait.ts'
 
 /** What the cancellation of a rebuild leaves. */
 export const cancelledRebuild = 'what is back stays, and the restores that have begun continue'
 
 /** Returns the kind of task that follows a rebuild. A cluster has at most one, so its record has no data. */
-export function clusterRestoreTask(cluster: ClusterPort): TaskKind<object> {
+export function clusterRestoreTask({ cluster }: SiteContext): TaskKind<object> {
   const forget = () => cluster.change(clusterRestores.edit(latestRestore, () => undefined))
   return {
     name: 'rebuild_cluster',

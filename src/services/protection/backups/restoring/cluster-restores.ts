@@ -37,7 +37,7 @@ export class ClusterRestores {
   readonly #context: SiteContext
 
   constructor(context: SiteContext) {
-    this.kind = clusterRestoreTask(context.cluster)
+    this.kind = clusterRestoreTask(context)
     this.#context = context
   }
 
