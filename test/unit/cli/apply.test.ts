@@ -355,12 +355,7 @@ test('each key that a dump omits is compared, or only steers a creation', () => 
       .map(key => `${section}.${key}`)
       .filter(key => ![...comparedByKind, steering].some(one => one.test(key))),
   )
-  // These say how the bucket is reached, and take effect with its next change.
-  const ofTieBreaker = ['region', 'peer_credentials', 'virtual_hosted']
-  assert.equal(
-    ignored,
-    ofTieBreaker.map(key => `tie_breaker.${key}`),
-  )
+  assert.equal(ignored, [])
 })
 
 test.run()

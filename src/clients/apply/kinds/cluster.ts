@@ -111,7 +111,8 @@ export const rebalance = defineKind({
 export const tieBreaker = defineKind({
   section: 'tie_breaker',
   fields: { ...bucketKeys, region: is.writeOnly(is.text) },
-  secrets: [...bucketSecrets],
+  // No reply shows these either.
+  secrets: [...bucketSecrets, 'region', 'peer_credentials', 'virtual_hosted'],
   id: [] as never[],
   read: async api => {
     const { url, endpoint } = await api.call('tie_breaker.show')
