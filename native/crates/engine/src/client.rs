@@ -200,7 +200,7 @@ pub enum ClientError {
     Deleted,
     /// The head serves a snapshot, which cannot be written, or the volume's project is suspended.
     ReadOnly,
-    /// The forwarder of a shared volume was suspended while this write was in flight, or a lane could not
-    /// copy its data from the client. Later requests are served. A whole head never returns this error.
+    /// The forwarder of a shared volume was suspended while this write was in flight, a lane could not
+    /// copy its data from the client, or its sender has abandoned it. Later requests are served.
     Interrupted,
 }

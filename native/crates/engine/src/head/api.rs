@@ -120,6 +120,12 @@ pub enum HeadEvent {
         /// The ID of the request, which may have started or ended already.
         op_id: u64,
     },
+    /// The sender of a request is gone. If the request still waits for the volume's limits, it fails with
+    /// [`ClientError::Interrupted`] and has no effect. Otherwise it completes as usual.
+    Abandon {
+        /// The ID of the request, which may have started or ended already.
+        op_id: u64,
+    },
     /// All requests that wait for the volume's limits must start now, in their order, because a virtual
     /// machine is blocked until they complete.
     LiftLimits,
@@ -400,6 +406,8 @@ pub struct HeadStatus {
     pub ops_in_flight: u32,
     /// The number of further client requests that the volume's limits hold back.
     pub ops_throttled: u32,
+    /// The arrival time of the oldest of those; 0 if there is none.
+    pub oldest_throttled_us: u64,
     /// The number of sub-requests that have not completed, including those of a roll-forward.
     pub sub_requests_in_flight: u32,
     /// The arrival time of the oldest request in flight; 0 if there is none.

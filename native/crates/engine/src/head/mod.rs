@@ -186,6 +186,7 @@ impl Head {
             pgs_below_min: pgs.own().filter(is_below_min).count() as u32,
             ops_in_flight: self.admission.len() as u32,
             ops_throttled: self.throttle.len() as u32,
+            oldest_throttled_us: self.throttle.oldest_arrived_us().unwrap_or(0),
             sub_requests_in_flight: self.subs.len() as u32,
             oldest_arrived_us: self.admission.oldest_arrived_us().unwrap_or(0),
             lease_valid_until_us: self.cx.grant.lease_until_us,
@@ -199,6 +200,11 @@ impl Head {
             HeadEvent::Expedite { op_id } => {
                 if let Some(held) = self.throttle.release(op_id) {
                     self.admit(op_id, held.op, self.cx.env.now_us - held.trace.arrived_us);
+                }
+            }
+            HeadEvent::Abandon { op_id } => {
+                if self.throttle.release(op_id).is_some() {
+                    self.cx.env.refuse(op_id, ClientError::Interrupted);
                 }
             }
             HeadEvent::LiftLimits => {

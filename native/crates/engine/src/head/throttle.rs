@@ -138,6 +138,11 @@ impl Throttle {
         self.directions.iter().map(|direction| direction.waiting.len()).sum()
     }
 
+    pub(super) fn oldest_arrived_us(&self) -> Option<u64> {
+        let oldest = self.directions.iter().filter_map(|direction| direction.waiting.front());
+        oldest.map(|held| held.trace.arrived_us).min()
+    }
+
     pub(super) fn has_requests(&self) -> bool {
         self.len() > 0
     }

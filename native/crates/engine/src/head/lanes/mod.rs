@@ -448,6 +448,7 @@ fn is_for_lanes(event: &HeadEvent) -> bool {
         HeadEvent::Granted { .. }
         | HeadEvent::Request { .. }
         | HeadEvent::Expedite { .. }
+        | HeadEvent::Abandon { .. }
         | HeadEvent::LiftLimits
         | HeadEvent::Revoked
         | HeadEvent::Close { .. }
