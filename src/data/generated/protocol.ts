@@ -740,6 +740,37 @@ export type HistoryEntry = {
   request: RequestReport
 }
 
+/** What the requests of a volume's clients wait for. */
+export type Hold =
+  | {
+      type: 'writer'
+      /** The host whose write waits. */
+      host: string
+      /** The host that has the right, which may be the same. */
+      rival: string
+    }
+  | {
+      type: 'process'
+      /** The host whose write waits. */
+      host: string
+      /** The ID of that process. */
+      pid: number
+    }
+  | {
+      type: 'barred'
+      /** The host whose write waits. */
+      host: string
+    }
+  | {
+      type: 'record'
+      /** The host whose write waits. */
+      host: string
+    }
+  | { type: 'predecessor' }
+  | { type: 'limit' }
+  | { type: 'head' }
+  | { type: 'replicas' }
+
 /** The parameters of `cluster.init`. */
 export type InitClusterParams = {
   /** The name of the new cluster. */
@@ -1525,6 +1556,8 @@ export type ServedDevice = {
   size_bytes?: number
   /** Why the device has not grown with its volume. */
   resize_error?: string
+  /** Why the clients' requests wait. Absent unless one has waited for several seconds. */
+  held?: Hold
   /** The number of PGs that the head has used. */
   pgs?: number | null
   /** The number of these PGs that accept writes. */

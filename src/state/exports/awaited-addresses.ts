@@ -1,5 +1,5 @@
 // Keeps the hosts that have lost an export away from the next export of the same volume
-// (docs/internals/clients.md, rule C6). A remote client cannot be told from its successor, so the next
+// (docs/internals/clients.md, rule C3). A remote client cannot be told from its successor, so the next
 // export must not have its address. The services for NBD with TLS, iSCSI, NVMe and shares
 // call these functions.
 import { ShoalError } from '../../common/errors.ts'
@@ -110,7 +110,7 @@ export interface ExportSwitch {
 
 /**
  * Runs `apply`, which changes an export or a share, and returns once a disabled one is detached. The hosts
- * of a disabled export resume their writes when it is enabled, unless they have logged out (rule C7).
+ * of a disabled export resume their writes when it is enabled, unless they have logged out (rule C3).
  * @throws ShoalError `conflict` if the volume may have changed meanwhile.
  */
 export async function switchExport<T>(
@@ -148,7 +148,7 @@ export async function noteDisabledTarget(cluster: ClusterPort, volume: number): 
 
 /**
  * Returns whether a disabled iSCSI target has been so since a cluster recovery. A recovery disables
- * all targets while their hosts are connected, so those may still hold old writes (rule C7).
+ * all targets while their hosts are connected, so those may still hold old writes (rule C3).
  */
 export function isDisabledSinceRecovery(state: ClusterState, volume: number): boolean {
   return (disabledIn.get(state, `${volume}`) ?? firstIncarnation) !== state.incarnation

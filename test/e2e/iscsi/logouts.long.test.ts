@@ -1,5 +1,5 @@
 // Tests that a host which has lost its connection without a logout needs the operator's word before it
-// reaches the volume again (docs/internals/clients.md, rule C10).
+// reaches the volume again (docs/internals/clients.md, rule C4).
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'

@@ -1,5 +1,7 @@
 // Tests with QEMU that an NBD export has one writer, and that no host writes through two peers
-// (docs/internals/clients.md, rule C9).
+// (docs/internals/clients.md, rule C5).
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
@@ -55,6 +57,57 @@ test('of two that have opened it at once, the later writer stays refused', async
 test('one process writes through several connections', async () => {
   const uri = await exportNew('copy')
   await tool('nbdcopy', '--connections=4', '--threads=4', '--allocated', cluster.uri('a'), uri)
+})
+
+test('the jobs of fio count as one writer', async () => {
+  const job = ['--name=jobs', '--ioengine=nbd', '--rw=randwrite', '--size=256k', '--numjobs=4']
+  await tool('fio', ...job, `--uri=${await exportNew('jobs')}`)
+})
+
+test('a connection keeps the volume after the process that opened it has exited', async () => {
+  const uri = await exportNew('handed')
+  // As nbd-client does for the kernel, this leaves its socket to another owner, which ends with its input.
+  const opening = Buffer.from('\0\0\0\x03IHAVEOPT\0\0\0\x01\0\0\0\0').toString('hex')
+  const write = `2560951300000001${'00'.repeat(16)}00001000${'41'.repeat(4096)}`
+  const script = `
+    const socket = require('node:net').connect(process.argv[1])
+    socket.write('${opening}${write}', 'hex')
+    let received = 0
+    socket.on('data', bytes => {
+      // The greeting, the size with the flags, and the reply to the write.
+      if ((received += bytes.length) < 18 + 10 + 16) return
+      require('node:child_process').spawn('cat', { stdio: [3, 'ignore', 'ignore', socket] })
+      process.exit()
+    })`
+  const socket = new URL(uri).searchParams.get('socket')!
+  const opener = spawn(process.execPath, ['-e', script, socket], {
+    stdio: ['ignore', 'ignore', 'inherit', 'pipe'],
+  })
+  try {
+    await once(opener, 'exit')
+    await qemuIo(uri, 'read -P 65 0 4k')
+    assert.match(await outcome(qemuIo(uri, 'write 0 4k')), readOnly)
+  } finally {
+    opener.stdio[3]!.destroy()
+  }
+  await until('the next writer', () => qemuIo(uri, 'write 0 4k').then(() => true))
+})
+
+test('a machine that is started twice on one host writes only once over TLS', async () => {
+  await cluster.export('host', 'a')
+  const [first, second] = [
+    await open(cluster.uri('a', 'host')),
+    await open(cluster.uri('a', 'host')),
+  ]
+  assert.ok(await first.write(0, 1))
+  let isWritten: boolean | undefined
+  void second.write(0, 2).then(result => {
+    isWritten = result
+  })
+  await until('the answer', async () => (await first.write(4096, 1)) && isWritten !== undefined)
+  assert.is(isWritten, false)
+  await second.run('quit')
+  await qemuIo(cluster.uri('a', 'host'), 'read -P 1 0 4k')
 })
 
 test('a host cannot write to a shared volume through two peers', async () => {

@@ -246,6 +246,11 @@ impl Connection {
         self.shutting_down = true;
     }
 
+    /// Returns whether the client has announced its end, after which it may close its sending side.
+    pub fn has_disconnected(&self) -> bool {
+        self.closing == Some(CloseReason::Disconnected)
+    }
+
     /// Returns whether [`Connection::shutdown`] has been called.
     pub fn is_shut_down(&self) -> bool {
         self.shutting_down

@@ -47,8 +47,8 @@ impl BlockSizes {
 }
 
 impl Export {
-    /// Returns the transmission flags. CAN_MULTI_CONN always holds: one head orders all writes and
-    /// no front end caches, so a completed write is durable and visible on every connection.
+    /// Returns the transmission flags. CAN_MULTI_CONN holds for the data: one head orders all writes
+    /// and no front end caches, so a completed write is durable and visible on every connection.
     pub(crate) fn flags(&self, structured: bool) -> u16 {
         let mut flags = flag::HAS_FLAGS
             | flag::SEND_FLUSH
@@ -103,6 +103,10 @@ pub trait Exports {
     /// # Errors
     /// [`LookupError`], which is reported to the client.
     fn find(&self, name: &str) -> Result<Export, LookupError>;
+    /// Returns whether the client may use several connections for an export that it has found.
+    fn allows_several_connections(&self, _export: &Export) -> bool {
+        true
+    }
 }
 
 /// An empty set of exports, for the kernel's client, which does not negotiate.

@@ -4,7 +4,7 @@
 use bytes::{BufMut, BytesMut};
 
 use crate::admission::Negotiated;
-use crate::constants::{FLAG_C_NO_ZEROES, OPTION_REPLY_MAGIC, info, opt, rep};
+use crate::constants::{FLAG_C_NO_ZEROES, OPTION_REPLY_MAGIC, flag, info, opt, rep};
 use crate::context::MetaContext;
 use crate::error::Violation;
 use crate::export::{Export, Exports, LookupError};
@@ -132,7 +132,7 @@ impl Negotiation {
         let padding = if self.no_zeroes { 0 } else { 124 };
         out.put(10 + padding, |buf| {
             buf.put_u64(export.size);
-            buf.put_u16(export.flags(self.structured));
+            buf.put_u16(self.flags(&export, exports));
             buf.put_bytes(0, padding);
         });
         Next::Transmission(self.finish(export))
@@ -159,16 +159,32 @@ impl Negotiation {
                 return Next::Option;
             }
         };
-        self.describe(option, &request, &export, out);
+        self.describe(option, &request, &export, exports, out);
         ack(out, option);
         if option == opt::GO { Next::Transmission(self.finish(export)) } else { Next::Option }
     }
 
-    fn describe(&self, option: u32, request: &InfoRequest, export: &Export, out: &mut Outbox) {
+    fn flags(&self, export: &Export, exports: &dyn Exports) -> u16 {
+        let flags = export.flags(self.structured);
+        if exports.allows_several_connections(export) {
+            flags
+        } else {
+            flags & !flag::CAN_MULTI_CONN
+        }
+    }
+
+    fn describe(
+        &self,
+        option: u32,
+        request: &InfoRequest,
+        export: &Export,
+        exports: &dyn Exports,
+        out: &mut Outbox,
+    ) {
         reply(out, option, rep::INFO, 12, |buf| {
             buf.put_u16(info::EXPORT);
             buf.put_u64(export.size);
-            buf.put_u16(export.flags(self.structured));
+            buf.put_u16(self.flags(export, exports));
         });
         // The block sizes are sent even if not requested, because they help any client.
         reply(out, option, rep::INFO, 14, |buf| {

@@ -93,9 +93,51 @@ pub struct ServedDevice {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[ts(optional)]
     pub resize_error: Option<String>,
+    /// Why the clients' requests wait. Absent unless one has waited for several seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub held: Option<Hold>,
     /// The gauges of the head.
     #[serde(flatten)]
     pub head: HeadStats,
+}
+
+/// What the requests of a volume's clients wait for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
+#[serde(tag = "type", rename_all = "snake_case")]
+pub enum Hold {
+    /// Another connection with TLS has the right to write.
+    Writer {
+        /// The host whose write waits.
+        host: String,
+        /// The host that has the right, which may be the same.
+        rival: String,
+    },
+    /// A process on this peer has the right to write.
+    Process {
+        /// The host whose write waits.
+        host: String,
+        /// The ID of that process.
+        pid: u32,
+    },
+    /// The host may still run a client that has lost the right to write.
+    Barred {
+        /// The host whose write waits.
+        host: String,
+    },
+    /// The cluster state has yet to record a new writer.
+    Record {
+        /// The host whose write waits.
+        host: String,
+    },
+    /// The writes of a client that is gone have yet to end.
+    Predecessor,
+    /// The limits of the volume, of its policy or of its project.
+    Limit,
+    /// The head of a shared volume does not answer.
+    Head,
+    /// The replicas do not answer, or too few are in sync.
+    Replicas,
 }
 
 /// A ublk device that the kernel does not release from an earlier data process. Its I/O is blocked.

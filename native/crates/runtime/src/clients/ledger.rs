@@ -17,7 +17,7 @@ pub struct Process {
 pub enum Protocol {
     Nbd,
     VhostUser,
-    /// A second ticket of an NBD connection, from its first write on (rule C9).
+    /// A second ticket of an NBD connection, from its first write on (rule C5).
     NbdWriter,
 }
 
@@ -44,7 +44,7 @@ pub struct Ticket {
 pub enum Refusal {
     /// The export of this ticket has ended (rule C2).
     Fenced(Ticket),
-    /// The client has used an export that this peer has yet to learn of again (rule C4).
+    /// The client has used an export that this peer has yet to learn of again (rule C2).
     TooEarly,
 }
 
@@ -106,19 +106,23 @@ impl Ledger {
         ticket
     }
 
-    /// Returns the processes that have a ticket of `export`, with or without a connection (rule C8).
+    /// Returns the processes that have a ticket of `export`, with or without a connection (rule C5).
     pub fn holders(&self, export: u64, protocol: Protocol) -> Vec<Process> {
         let is_wanted = |one: &&Ticket| one.export == export && one.client.protocol == protocol;
         self.tickets.keys().filter(is_wanted).map(|ticket| ticket.client.process).collect()
     }
 
-    /// Returns another process that keeps `client` from writing (rule C9). `exports` are the IDs of the
+    /// Returns another process that keeps `client` from writing (rule C5). `exports` are the IDs of the
     /// volume's present exports. A process that has written already has no rival.
+    ///
+    /// A ticket counts while its process runs, and also while its connection `is_open`, because the process
+    /// may have handed that on.
     pub fn rival_writer(
         &self,
         client: Client,
         exports: &[u64],
         is_running: impl Fn(Process) -> bool,
+        is_open: impl Fn(Ticket) -> bool,
     ) -> Option<Process> {
         let is_writer = |ticket: &Ticket| {
             ticket.client.volume == client.volume
@@ -127,11 +131,21 @@ impl Ledger {
         };
         let mut writers: Vec<_> = self.tickets().filter(|(ticket, _)| is_writer(ticket)).collect();
         mutant!(DisconnectedWriterIgnored => writers.retain(|(_, one)| one.connections > 0));
-        let processes: Vec<_> = writers.drain(..).map(|(one, _)| one.client.process).collect();
-        if processes.contains(&client.process) {
+        let tickets: Vec<_> = writers.drain(..).map(|(ticket, _)| ticket).collect();
+        if tickets.iter().any(|ticket| ticket.client.process == client.process) {
             return None;
         }
-        processes.into_iter().find(|process| is_running(*process))
+        let has_right = |ticket: &Ticket| {
+            let has_connection = is_open(*ticket);
+            mutant!(HandedConnectionIgnored => let has_connection = false);
+            has_connection || is_running(ticket.client.process)
+        };
+        tickets.into_iter().find(has_right).map(|ticket| ticket.client.process)
+    }
+
+    /// Returns whether a client has a ticket, with or without a connection.
+    pub fn has_ticket(&self, client: Client) -> bool {
+        self.tickets_of(client).next().is_some()
     }
 
     /// Returns whether a client has a ticket without a connection.
@@ -154,7 +168,7 @@ impl Ledger {
     }
 
     /// Ends a connection, and returns whether its ticket is to be deleted. Only a client that
-    /// `has_departed` gives its ticket up (rule C3).
+    /// `has_departed` gives its ticket up (rule C1).
     pub fn disconnect(&mut self, ticket: Ticket, has_departed: bool) -> bool {
         let activity = self.tickets.get_mut(&ticket).expect("a connection keeps its ticket");
         activity.connections -= 1;

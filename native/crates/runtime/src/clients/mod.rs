@@ -7,12 +7,14 @@ mod files;
 pub mod hosts;
 mod ledger;
 mod processes;
+pub mod succession;
 #[cfg(test)]
 mod tests;
 
-use std::os::fd::BorrowedFd;
+use std::collections::BTreeMap;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::{fs, io};
 
 use shoal_types::VolumeId;
@@ -21,6 +23,7 @@ use tracing::warn;
 use files::TicketFiles;
 use ledger::Ledger;
 pub use ledger::{Activity, Client, Process, Protocol, Refusal, Ticket};
+pub use processes::has_hung_up;
 
 use crate::os::clock;
 use crate::os::error::cannot;
@@ -42,6 +45,8 @@ pub enum Admission {
 #[derive(Debug, Default)]
 pub struct LocalClients {
     ledger: Mutex<Ledger>,
+    /// The connections of the writers. It is locked after `ledger`.
+    sockets: Mutex<BTreeMap<Ticket, Weak<OwnedFd>>>,
     files: Option<TicketFiles>,
     control_pid_file: Option<PathBuf>,
 }
@@ -56,12 +61,13 @@ impl LocalClients {
         let tickets = files.load().map_err(cannot("read", "run/clients"))?;
         Ok(Self {
             ledger: Mutex::new(Ledger::restore(tickets)),
+            sockets: Mutex::default(),
             files: Some(files),
             control_pid_file: Some(dir.join("run/control.pid")),
         })
     }
 
-    /// Returns the process behind a Unix socket, or `None` if it gets no ticket (rule C5).
+    /// Returns the process behind a Unix socket, or `None` if it gets no ticket (rule C1).
     ///
     /// # Errors
     /// If that cannot be determined at the moment. The connection must then be closed.
@@ -104,7 +110,7 @@ impl LocalClients {
     }
 
     /// Returns a running process to which the vhost-user export `export` belongs, even if it is not
-    /// connected at the moment (rule C8). Returns `None` if `newcomer` has a ticket of the export itself.
+    /// connected at the moment (rule C5). Returns `None` if `newcomer` has a ticket of the export itself.
     pub fn other_owner(&self, export: u64, newcomer: Option<Process>) -> Option<Process> {
         let holders = self.lock().holders(export, Protocol::VhostUser);
         if newcomer.is_some_and(|process| holders.contains(&process)) {
@@ -113,10 +119,24 @@ impl LocalClients {
         holders.into_iter().find(|process| !processes::has_exited(*process))
     }
 
-    /// Returns another running process that writes to the client's volume through one of `exports`, even
-    /// if it is not connected at the moment (rule C9).
+    /// Returns the process under which an NBD client writes. That is its parent if it was forked from a
+    /// program that has opened the volume, as the jobs of fio are (rule C5).
+    pub fn program_of(&self, client: Client) -> Process {
+        let has_ticket =
+            |process: &Process| self.lock().has_ticket(Client { process: *process, ..client });
+        processes::forked_from(client.process).filter(has_ticket).unwrap_or(client.process)
+    }
+
+    /// Returns another process that writes to the client's volume through one of `exports`. It may be
+    /// disconnected at the moment, or have exited and left its connection to others (rule C5).
     pub fn rival_writer(&self, client: Client, exports: &[u64]) -> Option<Process> {
-        self.lock().rival_writer(client, exports, |process| !processes::has_exited(process))
+        // The kernel is asked, because the connection's thread may not have noticed its end yet.
+        let is_open = |ticket| {
+            let socket = self.sockets().get(&ticket).and_then(Weak::upgrade);
+            socket.is_some_and(|socket| !has_hung_up(socket.as_fd()))
+        };
+        let is_running = |process| !processes::has_exited(process);
+        self.lock().rival_writer(client, exports, is_running, is_open)
     }
 
     /// Returns a running process that writes to a volume through one of `exports`.
@@ -125,11 +145,11 @@ impl LocalClients {
         self.rival_writer(Client { process: no_process, volume, protocol: Protocol::Nbd }, exports)
     }
 
-    /// Records that the connection of `pass` writes, and returns its second pass. Only the volume's I/O
-    /// thread calls this, so no writer can appear between [`Self::rival_writer`] and this call.
-    pub fn begin_writing(self: &Arc<Self>, pass: &Pass) -> Pass {
+    /// Records that the connection of `pass` writes for `program`, and returns its second pass. Only the
+    /// volume's I/O thread calls this, so no writer can appear between [`Self::rival_writer`] and this call.
+    pub fn begin_writing(self: &Arc<Self>, pass: &Pass, program: Process) -> Pass {
         let mut ledger = self.lock();
-        let ticket = ledger.ticket_for(pass.as_writer(), pass.ticket.export);
+        let ticket = ledger.ticket_for(pass.as_writer(program), pass.ticket.export);
         // A full system disk must not fail the writes of a client that has been admitted.
         self.issue(&mut ledger, ticket).unwrap_or_else(|| {
             ledger.connect(ticket);
@@ -139,9 +159,9 @@ impl LocalClients {
 
     /// Returns the second pass for a connection that replaces a broken one which had written. An orderly
     /// close of the new connection then gives up both tickets.
-    pub fn resume_writing(self: &Arc<Self>, pass: &Pass) -> Option<Pass> {
-        let has_written = self.lock().has_broken_ticket(pass.as_writer());
-        has_written.then(|| self.begin_writing(pass))
+    pub fn resume_writing(self: &Arc<Self>, pass: &Pass, program: Process) -> Option<Pass> {
+        let has_written = self.lock().has_broken_ticket(pass.as_writer(program));
+        has_written.then(|| self.begin_writing(pass, program))
     }
 
     /// Admits a client's connection under `ticket`. Returns `None` if the ticket is new, and cannot
@@ -180,6 +200,10 @@ impl LocalClients {
         }
     }
 
+    fn sockets(&self) -> MutexGuard<'_, BTreeMap<Ticket, Weak<OwnedFd>>> {
+        self.sockets.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn lock(&self) -> MutexGuard<'_, Ledger> {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -200,11 +224,17 @@ impl Pass {
         self.is_first
     }
 
-    fn as_writer(&self) -> Client {
-        Client { protocol: Protocol::NbdWriter, ..self.ticket.client }
+    fn as_writer(&self, process: Process) -> Client {
+        Client { process, protocol: Protocol::NbdWriter, ..self.ticket.client }
     }
 
-    /// Gives the ticket up, because the client has closed the export in an orderly way (rule C3).
+    /// Makes the ticket count for as long as `socket` is open, even after its process has exited.
+    pub fn extend_to(self, socket: Weak<OwnedFd>) -> Self {
+        self.clients.sockets().insert(self.ticket, socket);
+        self
+    }
+
+    /// Gives the ticket up, because the client has closed the export in an orderly way (rule C1).
     pub fn depart(mut self) {
         self.has_departed = true;
     }
@@ -228,6 +258,7 @@ impl Pass {
 impl Drop for Pass {
     fn drop(&mut self) {
         let mut ledger = self.clients.lock();
+        self.clients.sockets().remove(&self.ticket);
         if ledger.disconnect(self.ticket, self.has_departed) {
             self.clients.delete_file(self.ticket);
         }

@@ -6,10 +6,15 @@ use std::{fs, io};
 use super::Process;
 use crate::process::peer_credentials;
 
-/// The positions of `state`, `num_threads` and `starttime` among the fields that follow the command's name.
+/// The positions of `state`, `ppid`, `flags`, `num_threads` and `starttime` among the fields that follow the
+/// command's name.
 const STATE_FIELD: usize = 0;
+const PARENT_FIELD: usize = 1;
+const FLAGS_FIELD: usize = 6;
 const THREADS_FIELD: usize = 17;
 const START_FIELD: usize = 19;
+/// `PF_FORKNOEXEC` of include/linux/sched.h.
+const FORKED_WITHOUT_EXEC: u32 = 0x40;
 
 /// Returns the process that has connected `socket`. `None` means that it has exited, or that it is
 /// hidden, as it is outside this process's PID namespace.
@@ -28,6 +33,26 @@ pub fn has_exited(process: Process) -> bool {
     with_id(process.pid).is_ok_and(|found| found != Some(process))
 }
 
+/// Returns the parent of a process that was forked and has not executed another program since.
+pub fn forked_from(process: Process) -> Option<Process> {
+    let stat = fs::read(format!("/proc/{}/stat", process.pid)).ok()?;
+    let text = String::from_utf8_lossy(&stat);
+    let number = |index| field_of(&text, index)?.parse::<u32>().ok();
+    let is_same = field_of(&text, START_FIELD)?.parse() == Ok(process.start_ticks);
+    if !is_same || number(FLAGS_FIELD)? & FORKED_WITHOUT_EXEC == 0 {
+        return None;
+    }
+    with_id(number(PARENT_FIELD)?).ok()?
+}
+
+/// Returns whether both directions of a socket are closed, as those of a Unix socket are once its other
+/// end is.
+pub fn has_hung_up(socket: BorrowedFd) -> bool {
+    let mut polled = libc::pollfd { fd: socket.as_raw_fd(), events: 0, revents: 0 };
+    // SAFETY: the pointer refers to exactly one `pollfd`.
+    unsafe { libc::poll(&raw mut polled, 1, 0) > 0 }
+}
+
 /// Returns the ID of the kernel's current boot, as 32 hexadecimal digits.
 pub fn boot_id() -> io::Result<String> {
     Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().replace('-', ""))
@@ -43,13 +68,17 @@ pub fn with_id(pid: u32) -> io::Result<Option<Process>> {
         Err(error) if is_absent(&error) => return Ok(None),
         Err(error) => return Err(error),
     };
-    // The name may contain any bytes, including blanks and parentheses.
     let text = String::from_utf8_lossy(&stat);
-    let field = |index| text.rsplit_once(") ").and_then(|(_, rest)| rest.split(' ').nth(index));
+    let field = |index| field_of(&text, index);
     // Such a process has exited, and only its parent has yet to notice.
     if field(STATE_FIELD) == Some("Z") && field(THREADS_FIELD) == Some("1") {
         return Ok(None);
     }
     let start_ticks = field(START_FIELD).and_then(|field| field.parse().ok());
     Ok(Some(Process { pid, start_ticks: start_ticks.ok_or(io::ErrorKind::InvalidData)? }))
+}
+
+fn field_of(stat: &str, index: usize) -> Option<&str> {
+    // The name may contain any bytes, including blanks and parentheses.
+    stat.rsplit_once(") ")?.1.split(' ').nth(index)
 }

@@ -164,7 +164,8 @@ fn each_mutant_of_the_ledger_is_detected() {
 }
 
 /// Lets machines write through connections that break, and returns how often one was refused. A machine
-/// that has written has cached data until it exits or closes the export.
+/// that has written has cached data until it exits or closes the export. The process that has opened a
+/// connection may also hand it on and exit.
 fn run_writers(seed: u64) -> Result<usize, &'static str> {
     let mut rng = SeededRng::new(seed);
     let writer =
@@ -174,16 +175,25 @@ fn run_writers(seed: u64) -> Result<usize, &'static str> {
     let mut ledger = Ledger::default();
     let mut owner = None;
     let mut refusals = 0;
+    // The machine that runs without the process which has opened its connection. It cannot reconnect.
+    let mut handed = None;
     for _ in 0..STEPS {
         let at = rng.below(MACHINES as u64) as usize;
         match (rng.below(8), connections[at]) {
             (0, _) => {
                 ledger = Ledger::restore(Vec::from_iter(ledger.tickets().map(|(one, _)| one)));
                 connections = [None; MACHINES];
+                if handed.take().is_some() {
+                    owner = None;
+                }
+            }
+            (4, Some(_)) => {
+                machines[at].process.start_ticks += 1;
+                handed = Some(at);
             }
             (step @ 1..=3, Some(ticket)) => {
                 let has_departed = step == 1;
-                let has_exited = step == 2;
+                let has_exited = handed.take().is_some() || step == 2;
                 ledger.disconnect(ticket, has_departed);
                 connections[at] = None;
                 machines[at].process.start_ticks += u64::from(has_exited);
@@ -194,7 +204,9 @@ fn run_writers(seed: u64) -> Result<usize, &'static str> {
             (_, Some(_)) => {}
             (_, None) => {
                 let is_running = |process| machines.iter().any(|one| one.process == process);
-                let is_refused = ledger.rival_writer(machines[at], &[5], is_running).is_some();
+                let is_open = |ticket| connections.contains(&Some(ticket));
+                let rival = ledger.rival_writer(machines[at], &[5], is_running, is_open);
+                let is_refused = rival.is_some();
                 match (is_refused, owner.is_some_and(|owner| owner != at)) {
                     (true, true) => refusals += 1,
                     (true, false) => return Err("the only writer was refused"),
@@ -217,8 +229,11 @@ fn one_process_writes_until_it_has_exited_or_closed_the_export() {
     for seed in 0..SEEDS {
         assert!(run_writers(seed).is_ok_and(|refusals| refusals > 0), "seed {seed}");
     }
-    ENABLED.set(Some(Mutant::DisconnectedWriterIgnored));
-    assert_eq!((0..SEEDS).find_map(|seed| run_writers(seed).err()), Some("two processes wrote"));
+    for mutant in [Mutant::DisconnectedWriterIgnored, Mutant::HandedConnectionIgnored] {
+        ENABLED.set(Some(mutant));
+        let fault = (0..SEEDS).find_map(|seed| run_writers(seed).err());
+        assert_eq!(fault, Some("two processes wrote"), "{mutant:?}");
+    }
 }
 
 #[test]

@@ -42,5 +42,5 @@ pub use local_store::{
 };
 pub use paths::{Paths, Relay, Subscription, start_monitor};
 pub use protocol_levels::{at_cluster_level, at_unsupported_levels};
-pub use socket_options::{set_client_options, set_options};
+pub use socket_options::{set_client_options, set_options, tcp_info};
 pub use trust_root::{Membership, TrustRoot};

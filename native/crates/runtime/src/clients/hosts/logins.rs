@@ -1,4 +1,4 @@
-//! Decides when a gateway records a login or a logout, and when it may answer a login (rule C10).
+//! Decides when a gateway records a login or a logout, and when it may answer a login (rule C4).
 
 use std::collections::BTreeMap;
 

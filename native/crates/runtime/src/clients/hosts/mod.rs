@@ -1,16 +1,18 @@
 //! What this peer records in the cluster state about the hosts that reach it over the network
-//! (`docs/internals/clients.md`, rules C10 and C11). The ledgers decide without I/O. The I/O threads
+//! (`docs/internals/clients.md`, rules C4, C5 and C7). The ledgers decide without I/O. The I/O threads
 //! report their sessions to them, and the supervisor commits the changes that they plan.
 
 mod logins;
 #[cfg(test)]
 mod tests;
 mod writers;
+#[cfg(test)]
+mod writers_tests;
 
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 pub use logins::{Login, Logins};
-pub use writers::{Turn, Writers};
+pub use writers::{End, Record, Terms, Turn, Writers};
 
 /// How a proposed change of a document has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Runs the ledgers against seeded hosts, gateways that crash, and a log whose commits take time.
+//! Runs the ledger of logins against seeded hosts, gateways that crash, and a log whose commits take time.
 
 use shoal_types::VolumeId;
 use shoal_types::rng::SeededRng;
@@ -69,83 +69,10 @@ fn run_logins(seed: u64) -> Result<usize, &'static str> {
     Ok(answered)
 }
 
-#[derive(Clone, Copy, Default)]
-struct Machine {
-    session: Option<u64>,
-    has_written: bool,
-    /// While it waits: whether the other machine has written meanwhile.
-    is_outdated: Option<bool>,
-}
-
-/// Lets two machines write through a peer that restarts. Returns how often the writer has changed.
-fn run_writers(seed: u64) -> Result<usize, &'static str> {
-    const HOSTS: [&str; 2] = ["a", "b"];
-    let mut rng = SeededRng::new(seed);
-    let mut machines = [Machine::default(); 2];
-    let mut recorded: Option<String> = None;
-    let mut proposed: Option<Option<String>> = None;
-    let mut writers = Writers::default();
-    writers.follow(VOLUME, None, &HOSTS, 0);
-    let mut changes = 0;
-    for step in 1..=STEPS {
-        let at = rng.below(2) as usize;
-        let [machine, other] = machines.get_disjoint_mut([at, 1 - at]).unwrap();
-        match (rng.below(16), machine.session) {
-            (0..=3, None) => {
-                writers.open(VOLUME, HOSTS[at], step);
-                machine.session = Some(step);
-            }
-            (0..=5, Some(session)) => match writers.request(VOLUME, HOSTS[at], session) {
-                Turn::Granted if other.has_written => return Err("two machines wrote"),
-                Turn::Granted | Turn::Recording if machine.is_outdated == Some(true) => {
-                    return Err("an outdated machine wrote");
-                }
-                Turn::Granted => {
-                    changes += usize::from(!machine.has_written);
-                    *machine = Machine { has_written: true, is_outdated: None, ..*machine };
-                    other.is_outdated = other.is_outdated.map(|_| true);
-                }
-                Turn::After(_) => drop(machine.is_outdated.get_or_insert(false)),
-                Turn::Recording => machine.is_outdated = None,
-                Turn::Refused(_) => {}
-            },
-            (6..=7, Some(session)) => {
-                let has_departed = rng.below(2) == 0;
-                writers.close(VOLUME, session, has_departed);
-                let has_written = machine.has_written && !has_departed;
-                *machine = Machine { has_written, ..Machine::default() };
-            }
-            (8..=14, _) => {
-                if let Some(writer) = proposed.take() {
-                    recorded = writer;
-                    writers.finish(VOLUME, Commit::Done, step);
-                }
-                if writers.follow(VOLUME, recorded.as_deref(), &HOSTS, step) {
-                    proposed = Some(writers.writer_of(VOLUME).map(str::to_owned));
-                }
-            }
-            (15, _) => {
-                writers = Writers::default();
-                proposed = None;
-                writers.follow(VOLUME, recorded.as_deref(), &HOSTS, step);
-                machines = machines.map(|one| Machine { session: None, is_outdated: None, ..one });
-            }
-            _ => {}
-        }
-    }
-    Ok(changes)
-}
-
 #[test]
 fn an_answered_login_stays_recorded_until_its_logout() {
     let answered: usize = (0..SEEDS).map(|seed| run_logins(seed).unwrap()).sum();
     assert!(answered > 3 * SEEDS as usize, "{answered}");
-}
-
-#[test]
-fn one_machine_writes_at_a_time() {
-    let changes: usize = (0..SEEDS).map(|seed| run_writers(seed).unwrap()).sum();
-    assert!(changes > 3 * SEEDS as usize, "{changes}");
 }
 
 #[test]
@@ -160,17 +87,10 @@ fn without_a_quorum_only_a_recorded_initiator_is_answered() {
 }
 
 #[test]
-fn each_mutant_of_the_ledgers_is_detected() {
-    type Run = fn(u64) -> Result<usize, &'static str>;
-    let cases: [(Mutant, Run, &str); 5] = [
-        (Mutant::LoginAnsweredUnrecorded, run_logins, "a login is not recorded"),
-        (Mutant::LogoutDeletesLaterLogin, run_logins, "a login is not recorded"),
-        (Mutant::BreakFreesVolume, run_writers, "two machines wrote"),
-        (Mutant::WriterUnrecorded, run_writers, "two machines wrote"),
-        (Mutant::OvertakenWriterWaits, run_writers, "an outdated machine wrote"),
-    ];
-    for (mutant, run, fault) in cases {
+fn each_mutant_of_the_logins_is_detected() {
+    for mutant in [Mutant::LoginAnsweredUnrecorded, Mutant::LogoutDeletesLaterLogin] {
         ENABLED.set(Some(mutant));
-        assert!((0..SEEDS).any(|seed| run(seed) == Err(fault)), "{mutant:?}");
+        let is_detected = |seed| run_logins(seed) == Err("a login is not recorded");
+        assert!((0..SEEDS).any(is_detected), "{mutant:?}");
     }
 }

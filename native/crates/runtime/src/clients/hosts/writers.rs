@@ -1,41 +1,215 @@
-//! Decides which host may write to a volume that is exported over NBD with TLS (rule C11).
+//! Decides which session may write to a volume that is exported over NBD with TLS (rules C5 and C7). A
+//! session is one connection, because nothing else tells two clients on one host apart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use shoal_control::reply::Hold;
 use shoal_types::{VolumeId, mutant};
 
 use super::{Commit, RETRY_MS};
+
+/// How long a writer keeps its right after its host has closed the connection. A client that is still
+/// running uses that time to reconnect.
+pub const CLOSED_GRACE_MS: u64 = 5_000;
+/// The same for a connection that has ended in any other way. QEMU tries again at least every 16 s.
+pub const LOST_GRACE_MS: u64 = 20_000;
 
 /// The answer to a session that wants to write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Turn {
     Granted,
-    /// Its host has become the writer, which has yet to be recorded.
-    Recording,
-    /// The write waits, because this other host is the writer.
-    After(String),
-    /// This other host has written since the session began to wait.
+    /// The write waits, and has to be decided again.
+    Held(Hold),
+    /// A client of this host has written data that the session does not know.
     Refused(String),
+}
+
+/// How a session has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    /// Its client has closed the export in an orderly way.
+    Departed,
+    /// Its host has closed the connection, as it does when the client dies.
+    Closed,
+    /// Its client may still be running, and may reconnect with old writes.
+    Lost,
+}
+
+/// What the cluster state has about the writers of one volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Record {
+    pub writer: Option<String>,
+    /// The hosts that may still run a client which has lost the right to write.
+    pub barred: BTreeSet<String>,
+}
+
+/// The connection of the writer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Link {
+    Writing(u64),
+    /// This session has presumably replaced a broken one, and has not written yet.
+    Reopened(u64),
+    Closed {
+        at_ms: u64,
+    },
+    Lost {
+        at_ms: u64,
+    },
 }
 
 #[derive(Debug)]
 struct Writer {
     host: String,
-    /// Its sessions that have written, or have replaced one that had.
-    sessions: BTreeSet<u64>,
+    link: Link,
     is_recorded: bool,
+}
+
+#[derive(Debug, Default)]
+struct Session {
+    host: String,
+    /// The claim's `writes` at the session's first request.
+    writes_seen: Option<u64>,
+    /// The host that has made what the session has read outdated.
+    outdated_by: Option<String>,
+    has_tried_to_write: bool,
+}
+
+impl Session {
+    fn is_refused(&self) -> bool {
+        self.has_tried_to_write && self.outdated_by.is_some()
+    }
 }
 
 #[derive(Debug, Default)]
 struct Claim {
     writer: Option<Writer>,
+    sessions: BTreeMap<u64, Session>,
+    /// The sessions whose write is held, each with the reason and the start of its wait.
+    waiting: BTreeMap<u64, (Hold, u64)>,
+    /// Counts the writes that have ended.
+    writes: u64,
+    barred: BTreeSet<String>,
     /// Whether the export has several hosts that may write.
     is_contested: bool,
-    /// The sessions that wait for the writer to leave, and those that it has overtaken with a write.
-    waiting: BTreeSet<u64>,
-    overtaken: BTreeMap<u64, String>,
+    /// Whether all peers respect [`Record::barred`].
+    may_bar: bool,
+    /// The record that the cluster state had last, and the one that this peer has proposed since.
+    recorded: Record,
+    proposed: Option<Record>,
     is_committing: bool,
     retry_at_ms: u64,
+}
+
+impl Claim {
+    fn request(&mut self, host: &str, id: u64, now_ms: u64) -> Turn {
+        if self.writer.as_ref().is_none_or(|writer| writer.link != Link::Writing(id))
+            && let Err(turn) = self.take_right(host, id, now_ms)
+        {
+            return turn;
+        }
+        let is_recorded = self.writer.as_ref().is_some_and(|writer| writer.is_recorded);
+        mutant!(WriterUnrecorded => let is_recorded = true);
+        if self.is_contested && !is_recorded {
+            return Turn::Held(Hold::Record { host: host.to_owned() });
+        }
+        mutant!(OvertakenWriterWaits => return Turn::Granted);
+        while let Some((other, _)) = self.waiting.pop_first() {
+            if other != id {
+                self.sessions.entry(other).and_modify(|one| one.outdated_by = Some(host.into()));
+            }
+        }
+        Turn::Granted
+    }
+
+    /// Makes a session the writer, or returns why it cannot be that now.
+    fn take_right(&mut self, host: &str, id: u64, now_ms: u64) -> Result<(), Turn> {
+        // A session that was opened while the volume was shared is not known yet.
+        let new = || Session { host: host.to_owned(), ..Session::default() };
+        let session = self.sessions.entry(id).or_insert_with(new);
+        session.has_tried_to_write = true;
+        if let Some(rival) = &session.outdated_by {
+            return Err(Turn::Refused(rival.clone()));
+        }
+        if self.barred.contains(host) {
+            return Err(Turn::Held(Hold::Barred { host: host.to_owned() }));
+        }
+        if let Some(writer) = &mut self.writer {
+            let is_taken = matches!(writer.link, Link::Writing(_));
+            mutant!(SecondConnectionWrites => let is_taken = false);
+            if writer.host == host && !is_taken {
+                writer.link = Link::Writing(id);
+                return Ok(());
+            }
+            let is_overdue =
+                matches!(writer.link, Link::Lost { at_ms } if now_ms >= at_ms + LOST_GRACE_MS);
+            mutant!(LostWriterAwaited => let is_overdue = false);
+            if !(is_overdue && self.may_bar) {
+                let rival = writer.host.clone();
+                return Err(Turn::Held(Hold::Writer { host: host.to_owned(), rival }));
+            }
+            self.barred.insert(writer.host.clone());
+            mutant!(DisplacedHostTrusted => self.barred.clear());
+        }
+        let link = Link::Writing(id);
+        self.writer = Some(Writer { host: host.to_owned(), link, is_recorded: false });
+        Ok(())
+    }
+
+    fn close(&mut self, id: u64, end: End, has_writes: bool, now_ms: u64) {
+        self.waiting.remove(&id);
+        // A session that was opened while the volume was shared may be unknown.
+        let Some(session) = self.sessions.remove(&id) else { return };
+        if session.is_refused() && end == End::Lost && self.may_bar {
+            self.barred.insert(session.host.clone());
+        }
+        let is_own = |link| link == Link::Writing(id) || link == Link::Reopened(id);
+        let Some(writer) = self.writer.as_mut().filter(|writer| is_own(writer.link)) else {
+            return;
+        };
+        mutant!(BreakFreesVolume => let end = End::Departed);
+        match end {
+            // The destination of a migration has read earlier too, but has the source's caches.
+            End::Departed => return self.writer = None,
+            End::Closed => writer.link = Link::Closed { at_ms: now_ms },
+            End::Lost => writer.link = Link::Lost { at_ms: now_ms },
+        }
+        self.writes += u64::from(has_writes);
+        mutant!(OutdatedReaderSucceeds => return);
+        for other in self.sessions.values_mut() {
+            if other.writes_seen.is_some_and(|seen| seen < self.writes) {
+                other.outdated_by = Some(session.host.clone());
+            }
+        }
+    }
+
+    /// Adopts what the operator has deleted from the record.
+    fn follow_operator(&mut self, recorded: &Record) {
+        if self.proposed.take_if(|proposed| proposed == recorded).is_none() {
+            for host in self.recorded.barred.difference(&recorded.barred) {
+                self.barred.remove(host);
+            }
+        }
+        self.recorded.clone_from(recorded);
+    }
+
+    /// Returns what the cluster state should have. A refused client may reconnect after a crash of this
+    /// peer, so its host is listed in advance.
+    fn record(&self) -> Record {
+        let mut barred = self.barred.clone();
+        let refused = self.sessions.values().filter(|one| self.may_bar && one.is_refused());
+        barred.extend(refused.map(|session| session.host.clone()));
+        mutant!(RefusalUnrecorded => barred.clone_from(&self.barred));
+        Record { writer: self.writer.as_ref().map(|writer| writer.host.clone()), barred }
+    }
+}
+
+/// The terms of an export, according to the cluster state.
+pub struct Terms<'a> {
+    pub recorded: Record,
+    /// The hosts that may write.
+    pub hosts: &'a [&'a str],
+    /// Whether all peers respect [`Record::barred`].
+    pub may_bar: bool,
 }
 
 /// The writers of this peer's exports with TLS. A volume that is not listed admits any number.
@@ -49,52 +223,62 @@ impl Writers {
     /// Notes a new session that may write. It replaces a broken one of the writer, so that its orderly
     /// close frees the volume.
     pub fn open(&mut self, volume: VolumeId, host: &str, session: u64) {
-        let writer = self.claims.get_mut(&volume).and_then(|claim| claim.writer.as_mut());
-        if let Some(writer) = writer.filter(|one| one.host == host && one.sessions.is_empty()) {
-            writer.sessions.insert(session);
+        let Some(claim) = self.claims.get_mut(&volume) else { return };
+        claim.sessions.insert(session, Session { host: host.to_owned(), ..Session::default() });
+        if let Some(writer) = claim.writer.as_mut().filter(|writer| writer.host == host)
+            && matches!(writer.link, Link::Closed { .. } | Link::Lost { .. })
+        {
+            writer.link = Link::Reopened(session);
+        }
+    }
+
+    /// Notes the first request of a session. From now on its client may cache what it has read.
+    pub fn begin_reading(&mut self, volume: VolumeId, session: u64) {
+        if let Some(claim) = self.claims.get_mut(&volume) {
+            claim.sessions.entry(session).and_modify(|one| one.writes_seen = Some(claim.writes));
         }
     }
 
     /// Decides one write of a session. A session that has to wait asks again when it is revisited.
-    pub fn request(&mut self, volume: VolumeId, host: &str, session: u64) -> Turn {
+    pub fn request(&mut self, volume: VolumeId, host: &str, session: u64, now_ms: u64) -> Turn {
         let Some(claim) = self.claims.get_mut(&volume) else { return Turn::Granted };
-        if let Some(rival) = claim.overtaken.get(&session) {
-            return Turn::Refused(rival.clone());
+        let turn = claim.request(host, session, now_ms);
+        match &turn {
+            Turn::Held(hold) => self.hold(volume, session, hold.clone(), now_ms),
+            Turn::Refused(_) => drop(claim.waiting.remove(&session)),
+            Turn::Granted => {}
         }
-        let new = || Writer { host: host.to_owned(), sessions: [].into(), is_recorded: false };
-        let writer = claim.writer.get_or_insert_with(new);
-        if writer.host != host {
-            claim.waiting.insert(session);
-            self.has_waiters = true;
-            return Turn::After(writer.host.clone());
-        }
-        writer.sessions.insert(session);
-        claim.waiting.remove(&session);
-        mutant!(WriterUnrecorded => return Turn::Granted);
-        if claim.is_contested && !writer.is_recorded {
-            self.has_waiters = true;
-            return Turn::Recording;
-        }
-        mutant!(OvertakenWriterWaits => return Turn::Granted);
-        let waiting = std::mem::take(&mut claim.waiting);
-        claim.overtaken.extend(waiting.into_iter().map(|other| (other, host.to_owned())));
-        Turn::Granted
+        turn
     }
 
-    /// Notes that a session waits for a writer on this peer, so that it is revisited.
-    pub fn wait_for_process(&mut self) {
+    /// Notes that the write of a session waits, so that it is revisited and reported.
+    pub fn hold(&mut self, volume: VolumeId, session: u64, hold: Hold, now_ms: u64) {
         self.has_waiters = true;
+        if let Some(claim) = self.claims.get_mut(&volume) {
+            let since_ms = claim.waiting.get(&session).map_or(now_ms, |(_, since_ms)| *since_ms);
+            claim.waiting.insert(session, (hold, since_ms));
+        }
     }
 
-    /// Ends a session, and returns whether that has freed the volume. Only a client that `has_departed`
-    /// in an orderly way frees it, because any other may reconnect and resend its writes.
-    pub fn close(&mut self, volume: VolumeId, session: u64, has_departed: bool) -> bool {
-        let Some(claim) = self.claims.get_mut(&volume) else { return false };
-        claim.waiting.remove(&session);
-        claim.overtaken.remove(&session);
-        mutant!(BreakFreesVolume => let has_departed = true);
-        let is_last = |one: &mut Writer| one.sessions.remove(&session) && one.sessions.is_empty();
-        claim.writer.take_if(|writer| is_last(writer) && has_departed).is_some()
+    /// Notes that a write of the writer has ended while its session was open.
+    pub fn end_write(&mut self, volume: VolumeId) {
+        if let Some(claim) = self.claims.get_mut(&volume) {
+            claim.writes += 1;
+        }
+    }
+
+    /// Ends a session, which may still have writes in flight.
+    pub fn close(
+        &mut self,
+        volume: VolumeId,
+        session: u64,
+        end: End,
+        has_writes: bool,
+        now_ms: u64,
+    ) {
+        if let Some(claim) = self.claims.get_mut(&volume) {
+            claim.close(session, end, has_writes, now_ms);
+        }
     }
 
     /// Returns the host that writes to a volume, even if it is not connected at the moment.
@@ -102,37 +286,67 @@ impl Writers {
         Some(&self.claims.get(&volume)?.writer.as_ref()?.host)
     }
 
+    /// Returns whether a volume has only one writer at a time.
+    pub fn is_exclusive(&self, volume: VolumeId) -> bool {
+        self.claims.contains_key(&volume)
+    }
+
+    /// Returns whether a session has the right to write, and another one waits for it.
+    pub fn is_awaited(&self, volume: VolumeId, session: u64) -> bool {
+        self.claims.get(&volume).is_some_and(|claim| {
+            let is_own = |link| link == Link::Writing(session) || link == Link::Reopened(session);
+            claim.writer.as_ref().is_some_and(|writer| is_own(writer.link))
+                && claim.waiting.keys().any(|other| *other != session)
+        })
+    }
+
+    /// Returns the reason and the start of the longest wait for the right to write to a volume.
+    pub fn longest_wait(&self, volume: VolumeId) -> Option<(Hold, u64)> {
+        self.claims.get(&volume)?.waiting.values().min_by_key(|(_, since_ms)| *since_ms).cloned()
+    }
+
     /// Forgets the volumes that no longer have such an export here, or have become shared.
     pub fn retain(&mut self, is_kept: impl Fn(VolumeId) -> bool) {
         self.claims.retain(|volume, _| is_kept(*volume));
     }
 
-    /// Follows the cluster state, which has `recorded` as the writer of a volume, and the `hosts` that
-    /// may write. Returns whether [`Self::writer_of`] has to be recorded.
-    pub fn follow(
-        &mut self,
-        volume: VolumeId,
-        recorded: Option<&str>,
-        hosts: &[&str],
-        now_ms: u64,
-    ) -> bool {
-        let restore =
-            |host: &str| Writer { host: host.into(), sessions: [].into(), is_recorded: true };
-        let restored = || Claim { writer: recorded.map(restore), ..Claim::default() };
-        let claim = self.claims.entry(volume).or_insert_with(restored);
-        claim.is_contested = hosts.len() > 1;
-        if claim.is_committing {
-            return false;
-        }
-        // The operator frees the volume by removing the host, or by deleting its record.
-        claim.writer.take_if(|Writer { host, sessions, is_recorded }| {
-            let is_deleted = *is_recorded && recorded != Some(host.as_str());
-            sessions.is_empty() && (is_deleted || !hosts.contains(&host.as_str()))
+    /// Follows the cluster state and the time. Returns a record to commit, if that is due.
+    pub fn follow(&mut self, volume: VolumeId, terms: Terms, now_ms: u64) -> Option<Record> {
+        let Terms { recorded, hosts, may_bar } = terms;
+        let link = Link::Lost { at_ms: now_ms };
+        let claim = self.claims.entry(volume).or_insert_with(|| Claim {
+            writer: recorded.writer.clone().map(|host| Writer { host, link, is_recorded: true }),
+            barred: recorded.barred.clone(),
+            ..Claim::default()
         });
-        let is_recorded = claim.writer.as_ref().map(|writer| writer.host.as_str()) == recorded;
-        claim.writer.iter_mut().for_each(|writer| writer.is_recorded = is_recorded);
-        claim.is_committing = !is_recorded && now_ms >= claim.retry_at_ms;
-        claim.is_committing
+        claim.is_contested = hosts.len() > 1;
+        claim.may_bar = may_bar;
+        if claim.is_committing {
+            return None;
+        }
+        claim.follow_operator(&recorded);
+        claim.writer.take_if(|Writer { host, link, is_recorded }| {
+            // The operator frees the volume by removing the host, or by deleting its record.
+            let is_deleted = *is_recorded && recorded.writer.as_ref() != Some(&*host);
+            let is_dismissed = is_deleted || !hosts.contains(&host.as_str());
+            match *link {
+                Link::Writing(_) | Link::Reopened(_) => false,
+                Link::Closed { at_ms } => is_dismissed || now_ms >= at_ms + CLOSED_GRACE_MS,
+                Link::Lost { .. } => is_dismissed,
+            }
+        });
+        if let Some(writer) = &mut claim.writer {
+            // A displaced host must be barred in the cluster state before its successor writes.
+            let has_bars = writer.is_recorded || claim.barred.is_subset(&recorded.barred);
+            writer.is_recorded = has_bars && recorded.writer.as_ref() == Some(&writer.host);
+        }
+        let record = claim.record();
+        if record == recorded || now_ms < claim.retry_at_ms {
+            return None;
+        }
+        claim.is_committing = true;
+        claim.proposed = Some(record.clone());
+        Some(record)
     }
 
     /// Records the outcome of a write that [`Self::follow`] has asked for.

@@ -533,6 +533,7 @@ fn device_line(volume: VolumeId, entry: &DeviceEntry, head: Option<&ServedDevice
         read_only: Some(entry.spec.read_only),
         size_bytes: entry.growth.size_bytes,
         resize_error: entry.growth.error().map(str::to_owned),
+        held: head.and_then(|head| head.held.clone()),
         head: head.map(|head| head.head).unwrap_or_default(),
     }
 }

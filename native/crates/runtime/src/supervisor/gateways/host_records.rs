@@ -6,14 +6,17 @@ use std::collections::BTreeSet;
 use shoal_meta::state::{ClusterState, Command, DocumentWrite, Rejection};
 use shoal_types::{PeerId, VolumeId};
 
-use crate::clients::hosts::{Commit, Login};
+use crate::clients::hosts::{Commit, Login, Record, Terms};
 use crate::os::clock;
 use crate::supervisor::{Context, Event};
 
-/// A write, and the function that reports its outcome to its ledger.
-pub(super) type Planned = (DocumentWrite, Box<dyn FnOnce(Commit) + Send>);
+/// The cluster level from which every peer respects the documents `nbd-barred`.
+const BARRING_LEVEL: u32 = 6;
 
-/// Returns the writes that record the logins and logouts of this gateway (rule C10).
+/// Writes to commit together, and the function that reports their outcome to their ledger.
+pub(super) type Planned = (Vec<DocumentWrite>, Box<dyn FnOnce(Commit) + Send>);
+
+/// Returns the writes that record the logins and logouts of this gateway (rule C4).
 pub(super) fn plan_logins(
     context: &Context,
     state: &ClusterState,
@@ -35,12 +38,12 @@ pub(super) fn plan_logins(
         };
         let targets = context.targets.clone();
         let finish = move |commit| targets.logins.lock().finish(&write, commit, clock::now_ms());
-        planned.push((document, Box::new(finish)));
+        planned.push((vec![document], Box::new(finish)));
     }
     planned
 }
 
-/// Returns the writes that record the writers of this peer's exports with TLS (rule C11).
+/// Returns the writes that record the writers of this peer's exports with TLS (rules C5 and C7).
 pub(super) fn plan_writers(context: &Context, state: &ClusterState, me: PeerId) -> Vec<Planned> {
     let is_exclusive = |id: &VolumeId| {
         state.volumes().get(id).is_some_and(|volume| !volume.shared && volume.reader.is_none())
@@ -54,28 +57,44 @@ pub(super) fn plan_writers(context: &Context, state: &ClusterState, me: PeerId) 
             continue;
         }
         volumes.insert(volume);
-        let key = format!("nbd-writer/{}", volume.0);
-        let document = state.document(&key);
-        let recorded = document.and_then(|one| serde_json::from_str::<String>(&one.body).ok());
+        let writer_key = format!("nbd-writer/{}", volume.0);
+        let barred_key = format!("nbd-barred/{}", volume.0);
+        let body_of = |key: &str| state.document(key).map_or("", |one| one.body.as_str());
+        let recorded = Record {
+            writer: serde_json::from_str(body_of(&writer_key)).ok(),
+            barred: serde_json::from_str(body_of(&barred_key)).unwrap_or_default(),
+        };
         let hosts: Vec<&str> =
             access.iter().filter(|one| !one.read_only).map(|one| one.host.as_str()).collect();
-        if writers.follow(volume, recorded.as_deref(), &hosts, clock::now_ms()) {
-            let expected = document.map_or(0, |one| one.version);
-            let body = writers.writer_of(volume).map(|host| serde_json::json!(host).to_string());
-            let exports = context.exports.clone();
-            let finish =
-                move |commit| exports.tls.writers.lock().finish(volume, commit, clock::now_ms());
-            let write = DocumentWrite { key, expected, volume: Some(volume), body };
-            planned.push((write, Box::new(finish)));
+        let may_bar = state.level() >= BARRING_LEVEL;
+        let terms = Terms { recorded: recorded.clone(), hosts: &hosts, may_bar };
+        let Some(Record { writer, barred }) = writers.follow(volume, terms, clock::now_ms()) else {
+            continue;
+        };
+        let write = |key: String, body| {
+            let expected = state.document(&key).map_or(0, |one| one.version);
+            DocumentWrite { key, expected, volume: Some(volume), body }
+        };
+        let mut writes = Vec::new();
+        if writer != recorded.writer {
+            writes.push(write(writer_key, writer.map(|host| serde_json::json!(host).to_string())));
         }
+        if barred != recorded.barred {
+            let body = (!barred.is_empty()).then(|| serde_json::json!(barred).to_string());
+            writes.push(write(barred_key, body));
+        }
+        let exports = context.exports.clone();
+        let finish =
+            move |commit| exports.tls.writers.lock().finish(volume, commit, clock::now_ms());
+        planned.push((writes, Box::new(finish)));
     }
     writers.retain(|volume| volumes.contains(&volume));
     planned
 }
 
-/// Proposes a write. Its outcome causes another pass of the gateways.
-pub(super) fn propose(context: &Context, (write, finish): Planned) {
-    context.propose(Command::WriteDocuments { writes: vec![write] }, move |result| {
+/// Proposes planned writes. Their outcome causes another pass of the gateways.
+pub(super) fn propose(context: &Context, (writes, finish): Planned) {
+    context.propose(Command::WriteDocuments { writes }, move |result| {
         Event::Gateways(Some(Box::new(move || {
             finish(match result {
                 Ok(Ok(_)) => Commit::Done,

@@ -6,6 +6,7 @@ mod bench;
 mod clients;
 #[cfg(test)]
 mod golden_tests;
+mod holds;
 mod liveness_events;
 mod log_deltas;
 mod network;

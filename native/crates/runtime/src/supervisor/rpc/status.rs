@@ -234,6 +234,10 @@ impl<'a> Reporter<'a> {
                 read_only: None,
                 size_bytes: None,
                 resize_error: None,
+                held: report.and_then(|report| {
+                    let for_writer = self.context.exports.tls.writers.lock().longest_wait(volume);
+                    super::holds::of(report, entry.is_shared(), for_writer, clock::now_us())
+                }),
                 head: reply::HeadStats {
                     pgs: Some(report.map(|r| r.status.pgs)),
                     pgs_active: Some(report.map(|r| r.status.pgs_active)),

@@ -64,6 +64,8 @@ pub struct PortReport {
     pub volume: VolumeId,
     /// The status of the local head, if there is one, with the requests of the port's clients.
     pub status: HeadStatus,
+    /// Since when further requests have waited for the writes of a client that is gone.
+    pub held_since_us: Option<u64>,
     /// The number of clients that are connected through the volume's export.
     pub clients: u32,
     /// How many of those are virtual machines on a vhost-user export.

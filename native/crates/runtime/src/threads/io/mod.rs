@@ -14,6 +14,7 @@ pub mod volumes;
 
 use std::time::Duration;
 
+use shoal_engine::client::ClientError;
 use shoal_engine::scheduler::Intake;
 use shoal_engine::shared::GatewayRequest;
 use shoal_types::earliest;
@@ -24,6 +25,7 @@ pub use message::{IoMessage, PortReport};
 use own_delay::OwnDelay;
 use volumes::{NewPort, PortKey, VolumeParts, Volumes};
 
+use crate::clients::succession::{Passage, Step, Succession};
 use crate::os::clock;
 use crate::ring::{BusyPoll, Completion, Mailbox, Reactor, Tag};
 
@@ -37,14 +39,32 @@ enum Queued {
 }
 
 impl Queued {
-    fn pass_to(self, volumes: &mut Volumes, context: &mut IoContext) {
+    fn pass_to(
+        self,
+        volumes: &mut Volumes,
+        succession: &mut Succession<Submission>,
+        context: &mut IoContext,
+    ) {
         match self {
-            Self::Client(Submission { port, id, op }) => match op {
-                Submitted::Op(op) => volumes.submit(port, id.into(), op, context),
-                Submitted::Loan(loan) => volumes.lend(port, id.into(), loan, context),
-            },
+            Self::Client(request) if succession.is_idle() => start(request, volumes, context),
+            Self::Client(request) => {
+                let (port, id) = (request.port, request.id.into());
+                match succession.admit((port.0, id), request, context.now_us) {
+                    Passage::Admitted(request) => start(request, volumes, context),
+                    Passage::Dropped => volumes.refuse(port, id, ClientError::Interrupted),
+                    Passage::Held => {}
+                }
+            }
             Self::Gateway(port, request) => volumes.forward(port, request, context),
         }
+    }
+}
+
+#[inline]
+fn start(Submission { port, id, op }: Submission, volumes: &mut Volumes, context: &mut IoContext) {
+    match op {
+        Submitted::Op(op) => volumes.submit(port, id.into(), op, context),
+        Submitted::Loan(loan) => volumes.lend(port, id.into(), loan, context),
     }
 }
 
@@ -97,6 +117,7 @@ impl IoThread {
             }
             self.own_delay.end_iteration(self.context.now_us, clock::now_us);
             self.wait(deadline_us, &mut done);
+            self.follow_succession();
             for Completion { tag, result } in done.drain(..) {
                 self.on_completion(tag, result);
             }
@@ -130,6 +151,7 @@ impl IoThread {
     /// Runs until no work remains, and starts the resulting I/O. Returns the time of the next timer.
     fn settle(&mut self) -> Option<u64> {
         loop {
+            self.follow_succession();
             self.volumes.take_network_events(self.context.now_us, self.own_delay.us());
             self.submit_requests();
             self.complete_requests();
@@ -147,7 +169,35 @@ impl IoThread {
     }
 
     fn is_settled(&self) -> bool {
-        self.fronts.is_settled() && self.volumes.is_settled()
+        self.fronts.is_settled()
+            && self.volumes.is_settled()
+            && !self.fronts.succession.is_due(self.context.now_us)
+    }
+
+    /// Stops the writes of clients that are gone, and starts the requests that have waited for those. It must
+    /// precede everything that can start or release a request after the thread has slept.
+    #[inline]
+    fn follow_succession(&mut self) {
+        if self.fronts.succession.is_due(self.context.now_us) {
+            self.take_succession_steps();
+        }
+    }
+
+    #[cold]
+    fn take_succession_steps(&mut self) {
+        let Self { fronts, volumes, context, .. } = self;
+        while let Some(step) = fronts.succession.next_step(context.now_us) {
+            match step {
+                Step::CheckSenders => {
+                    fronts.check_senders(context, volumes.ports());
+                    volumes.keep_alive(context.now_us);
+                }
+                Step::Withdraw((port, id)) => volumes.abandon(PortKey(port), id, context.now_us),
+                Step::Repeat(request) => {
+                    Queued::Client(request).pass_to(volumes, &mut fronts.succession, context);
+                }
+            }
+        }
     }
 
     /// Passes the requests that the front ends have queued to their ports, as far as it is their turn.
@@ -156,29 +206,31 @@ impl IoThread {
             self.take_requests();
         }
         while let Some(request) = self.intake.pop() {
-            request.pass_to(&mut self.volumes, &mut self.context);
+            request.pass_to(&mut self.volumes, &mut self.fronts.succession, &mut self.context);
         }
     }
 
     /// Moves the requests of the front ends to the intake, which passes most of them on at once.
     fn take_requests(&mut self) {
         let Self { fronts, intake, volumes, context, own_delay, .. } = self;
-        for request in fronts.take_requests(context, volumes.ports()) {
+        let (requests, succession) = fronts.take_requests(context, volumes.ports());
+        for request in requests {
             own_delay.note_requests(1);
             let flow = request.port.0;
             let bytes = request.op.data_bytes();
             if let Some(ready) = intake.submit(flow, bytes, Queued::Client(request), context.now_us)
             {
-                ready.pass_to(volumes, context);
+                ready.pass_to(volumes, succession, context);
             }
         }
         let mut has_cancellation = false;
-        for (port, request) in fronts.take_forwarded() {
+        let (forwarded, succession) = fronts.take_forwarded();
+        for (port, request) in forwarded {
             has_cancellation |= matches!(request, GatewayRequest::Cancel { .. });
             let bytes = request.data_bytes();
             let request = Queued::Gateway(port, request);
             if let Some(ready) = intake.submit(port.0, bytes, request, context.now_us) {
-                ready.pass_to(volumes, context);
+                ready.pass_to(volumes, succession, context);
             }
         }
         // A gateway counts the time until a cancelled write is dead from now on (rule G7).
@@ -190,7 +242,7 @@ impl IoThread {
     /// Passes the requests that are waiting for their turn to their ports.
     fn empty_intake(&mut self) {
         while let Some(request) = self.intake.force_pop() {
-            request.pass_to(&mut self.volumes, &mut self.context);
+            request.pass_to(&mut self.volumes, &mut self.fronts.succession, &mut self.context);
         }
     }
 
@@ -198,6 +250,10 @@ impl IoThread {
     fn complete_requests(&mut self) {
         while let Some(finished) = self.volumes.run(&mut self.context) {
             self.own_delay.note_requests(1);
+            if !self.fronts.succession.is_idle() {
+                let (port, id) = finished.key();
+                self.fronts.succession.end((port.0, id));
+            }
             self.volumes.complete(finished, &mut self.context, |op_id, result, context| {
                 self.fronts.on_result(op_id.into(), result, context, self.volumes.ports())
             });
@@ -273,13 +329,18 @@ impl IoThread {
     /// Removes a port. The front ends receive the results of its requests first, including those of
     /// requests that were still queued, so that they can resubmit the others without duplicates.
     fn remove_port(&mut self, port: PortKey) {
+        self.follow_succession();
         self.submit_requests();
         self.empty_intake();
         self.volumes.close(port, self.context.now_us);
+        self.fronts.succession.release(port.0);
+        self.follow_succession();
         self.complete_requests();
         self.volumes.finish_decryptions();
         self.complete_requests();
         self.volumes.remove(port);
+        // A client may have ended during the calls above.
+        self.fronts.succession.release(port.0);
         self.announce(VolumeChange::Removed { port });
     }
 
@@ -288,10 +349,11 @@ impl IoThread {
     }
 
     fn reports(&self) -> Vec<PortReport> {
-        let report = |(port, volume, status)| PortReport {
+        let report = |(port, volume, status): (PortKey, _, _)| PortReport {
             port,
             volume,
             status,
+            held_since_us: self.fronts.succession.held_since_us(port.0),
             clients: self.fronts.clients(port),
             machines: self.fronts.machines(port),
         };

@@ -29,6 +29,7 @@ use super::IoMessage;
 use super::context::IoContext;
 use super::volumes::{Completed, Loan, PortKey, Ports};
 use crate::clients::LocalClients;
+use crate::clients::succession::Succession;
 use crate::ring::{FrontTag, Reactor, Sender, Tag};
 
 type Constructor = fn(&FrontParts) -> Box<dyn FrontEnd>;
@@ -78,6 +79,13 @@ pub trait FrontEnd: Any {
     fn on_verdict(&mut self, _key: u64, verdict: Verdict, _io: &mut FrontIo) -> Option<Completed> {
         unreachable!("only the request of a gateway ends with {verdict:?}")
     }
+
+    /// Looks for clients that are gone although no completion has shown that, and abandons their writes. It
+    /// must also submit nothing more that such a client has left in its socket or its queues.
+    ///
+    /// Only a front end whose clients cannot die before their requests end, or that has rules of its own
+    /// for late writes, may do nothing.
+    fn check_senders(&mut self, _io: &mut FrontIo) {}
 
     /// Handles a change of any volume on this thread, even if the front end has no client of it.
     fn on_change(&mut self, change: VolumeChange, io: &mut FrontIo);
@@ -213,6 +221,7 @@ pub struct FrontIo<'a> {
     front: u8,
     requests: &'a mut Vec<Submission>,
     forwarded: &'a mut Vec<(PortKey, GatewayRequest)>,
+    succession: &'a mut Succession<Submission>,
 }
 
 impl FrontIo<'_> {
@@ -245,6 +254,21 @@ impl FrontIo<'_> {
             *op_id = OpId::new(self.front, *op_id).into();
         }
         self.forwarded.push((port, request));
+    }
+
+    /// Declares that the sender of the write with `key`, which has no result yet, is gone. The write ends with
+    /// `ClientError::Interrupted` if it can still be stopped, and the port's later requests wait for its end.
+    pub fn abandon(&mut self, port: PortKey, key: u64) {
+        // The requests of a port that has been removed have no effect any more.
+        if self.ports.volume(port).is_some() {
+            self.succession.abandon((port.0, OpId::new(self.front, key).into()));
+        }
+    }
+
+    /// Has all front ends check their senders before the next request reaches a port. Call it for a client
+    /// that may have replaced another.
+    pub fn expect_successor(&mut self) {
+        self.succession.expect_successor();
     }
 
     /// Drops the requests of this front end that the event loop has not taken yet, and returns their
@@ -287,6 +311,7 @@ pub struct Fronts {
     unflushed: u32,
     requests: Vec<Submission>,
     forwarded: Vec<(PortKey, GatewayRequest)>,
+    pub succession: Succession<Submission>,
 }
 
 impl Fronts {
@@ -296,6 +321,7 @@ impl Fronts {
             unflushed: 0,
             requests: Vec::new(),
             forwarded: Vec::new(),
+            succession: Succession::default(),
         }
     }
 
@@ -310,12 +336,12 @@ impl Fronts {
         front.on_completion(tag, result, &mut io);
     }
 
-    /// Removes and returns the queued requests, in order.
+    /// Removes and returns the queued requests, in order, with the succession that they have to pass.
     pub fn take_requests(
         &mut self,
         context: &mut IoContext,
         ports: &Ports,
-    ) -> Drain<'_, Submission> {
+    ) -> (Drain<'_, Submission>, &mut Succession<Submission>) {
         for index in self.indices() {
             if let Some(port) = self.list[usize::from(index)].exclusive_port()
                 && let Some(volume) = ports.volume(port)
@@ -325,12 +351,21 @@ impl Fronts {
                 front.on_change(VolumeChange::InUse { port }, &mut io);
             }
         }
-        self.requests.drain(..)
+        (self.requests.drain(..), &mut self.succession)
     }
 
-    /// Removes and returns the queued requests of gateways, in order.
-    pub fn take_forwarded(&mut self) -> Drain<'_, (PortKey, GatewayRequest)> {
-        self.forwarded.drain(..)
+    /// Like [`Self::take_requests`], for the requests of gateways.
+    pub fn take_forwarded(
+        &mut self,
+    ) -> (Drain<'_, (PortKey, GatewayRequest)>, &mut Succession<Submission>) {
+        (self.forwarded.drain(..), &mut self.succession)
+    }
+
+    pub fn check_senders(&mut self, context: &mut IoContext, ports: &Ports) {
+        for index in self.indices() {
+            let (front, mut io) = self.select(index, context, ports);
+            front.check_senders(&mut io);
+        }
     }
 
     pub fn on_result(
@@ -433,6 +468,7 @@ impl Fronts {
             front,
             requests: &mut self.requests,
             forwarded: &mut self.forwarded,
+            succession: &mut self.succession,
         };
         (self.list[usize::from(front)].as_mut(), io)
     }

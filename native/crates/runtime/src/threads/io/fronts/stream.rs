@@ -5,8 +5,8 @@
 //! socket I/O, and moves each to the thread of its volume. A [`Protocol`] supplies a sans-IO
 //! [`Connection`] for each client, and translates its requests and their results.
 //!
-//! No request of a client that has disconnected is submitted, because the client may have resent it
-//! elsewhere and written newer data since.
+//! No request of a client that has disconnected is submitted, and its writes in flight are abandoned,
+//! because it or its successor may have written newer data since (`docs/internals/clients.md`, rule C6).
 
 mod listeners;
 mod socket;
@@ -16,11 +16,11 @@ pub mod tests;
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::mem::MaybeUninit;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use shoal_engine::client::{ClientError, ClientOp, OpResult};
-use shoal_types::{VolumeId, earliest};
+use shoal_types::{VolumeId, earliest, mutant};
 use slab::Slab;
 
 pub use listeners::Listeners;
@@ -92,6 +92,19 @@ pub unsafe trait Connection: Send + 'static {
         false
     }
 
+    /// Returns whether the client has announced that it sends nothing more.
+    fn has_said_goodbye(&self) -> bool {
+        false
+    }
+
+    /// Returns whether another client waits for the end of this connection.
+    fn is_awaited(&self) -> bool {
+        false
+    }
+
+    /// Handles the close of the socket. Requests may still be in flight.
+    fn on_closed(&mut self, _is_by_client: bool) {}
+
     /// Returns whether the socket should be closed.
     fn is_finished(&self) -> bool;
 }
@@ -105,7 +118,7 @@ pub trait Protocol: 'static {
 
     /// Returns the connection for a client that was just accepted. If its listener serves `only` one
     /// volume, it must not be able to select another. `None` closes the socket.
-    fn accept(&self, socket: BorrowedFd, only: Option<VolumeId>) -> Option<Self::Connection>;
+    fn accept(&self, socket: &Arc<OwnedFd>, only: Option<VolumeId>) -> Option<Self::Connection>;
 
     /// Returns the next event that the received bytes contain.
     fn next_event(&self, connection: &mut Self::Connection) -> Option<Event<Self::Op>>;
@@ -135,6 +148,8 @@ pub enum Event<Op> {
     Opened { port: PortKey, thread: usize },
     /// The client has sent a request for the port that it has opened.
     Request(Request<Op>),
+    /// The same, for the write by which the client has become the volume's writer.
+    FirstWrite(Request<Op>),
 }
 
 /// An operation to submit, with the record that [`Protocol::on_result`] receives for it.
@@ -159,7 +174,7 @@ pub type ClientToken = Arc<()>;
 /// A client that has selected its port, on its way to the port's thread.
 pub struct MovedClient<C> {
     pub port: PortKey,
-    pub socket: OwnedFd,
+    pub socket: Arc<OwnedFd>,
     /// The client's connection. It may hold requests that arrived together with the end of the
     /// negotiation.
     pub connection: C,
@@ -177,6 +192,23 @@ struct Client<C> {
     /// When the client was accepted, or `None` if it negotiated on another thread.
     accepted_at_us: Option<u64>,
     space: SpaceWait,
+    /// Whether the connection has to be checked before its next request is submitted.
+    is_in_doubt: bool,
+    /// Whether the close of its socket has been handled.
+    has_ended: bool,
+}
+
+impl<C: Connection> Client<C> {
+    /// Closes the socket if the client is gone. The other writers of a shared volume rely on the time,
+    /// so a silent host counts as gone there if `has_writes`.
+    fn check(&mut self, has_writes: impl FnOnce() -> bool, io: &FrontIo) {
+        self.is_in_doubt = false;
+        self.socket.check_hangup();
+        let is_shared = self.port.is_some_and(|port| io.ports.is_shared(port));
+        if is_shared && self.socket.is_silent() && has_writes() {
+            self.socket.close();
+        }
+    }
 }
 
 /// An operation in flight.
@@ -185,6 +217,7 @@ struct ClientRequest<Op> {
     pending: Op,
     /// The write of a block device, which is repeated if it finds no space.
     write: Option<ClientOp>,
+    is_write: bool,
     was_held: bool,
 }
 
@@ -250,10 +283,15 @@ impl<P: Protocol> StreamFront<P> {
         })
     }
 
-    /// Returns the message that calls [`Protocol::next_event`] for each client, even an idle one.
+    /// Returns the message that calls [`Protocol::next_event`] for each client, even an idle one. It also
+    /// disconnects the silent hosts for which others wait.
     pub fn revisit_clients() -> FrontMessage {
         FrontMessage::new(|front: &mut Self, io| {
             for key in front.clients.iter().map(|(key, _)| key).collect::<Vec<_>>() {
+                let socket = &mut front.clients[key].socket;
+                if socket.connection.is_awaited() && socket.is_silent() {
+                    socket.close();
+                }
                 front.take_events(key, io);
                 front.touched.push(key);
             }
@@ -272,7 +310,8 @@ impl<P: Protocol> StreamFront<P> {
                 format!("an NBD client was refused: the peer has {CLIENTS_MAX} connections");
             return self.warnings.send("connections_refused", None, message);
         }
-        let Some(connection) = self.protocol.accept(socket.as_fd(), only) else { return };
+        let socket = Arc::new(socket);
+        let Some(connection) = self.protocol.accept(&socket, only) else { return };
         let key = self.insert(socket, connection, self.tokens.clone());
         self.clients[key].accepted_at_us = Some(now_us);
         self.accepted.push_back((now_us, key));
@@ -286,15 +325,21 @@ impl<P: Protocol> StreamFront<P> {
         let key = self.insert(socket, connection, token);
         self.clients[key].port = Some(port);
         if is_offered && io.ports.volume(port).is_some() {
-            self.enforce_share(key, port, io);
+            self.begin(key, port, io);
             self.take_events(key, io);
         } else {
             self.clients[key].socket.connection.leave();
         }
     }
 
-    /// Closes a client that has just selected `port` on its thread, if the volume has too many.
-    fn enforce_share(&mut self, key: usize, port: PortKey, io: &FrontIo) {
+    /// Begins to serve a client that has just selected `port` on its thread, or closes it if the volume has
+    /// too many.
+    fn begin(&mut self, key: usize, port: PortKey, io: &mut FrontIo) {
+        // The protocol must know of a predecessor's end before it sees this client's first request.
+        let checked = Some(port);
+        mutant!(PredecessorUnchecked => let checked = Some(PortKey(0)));
+        self.check_clients(checked, io);
+        io.expect_successor();
         if self.clients(port) > VOLUME_CLIENTS_MAX {
             self.clients[key].socket.close();
             let message = format!(
@@ -304,7 +349,12 @@ impl<P: Protocol> StreamFront<P> {
         }
     }
 
-    fn insert(&mut self, socket: OwnedFd, connection: P::Connection, token: ClientToken) -> usize {
+    fn insert(
+        &mut self,
+        socket: Arc<OwnedFd>,
+        connection: P::Connection,
+        token: ClientToken,
+    ) -> usize {
         let key = self.clients.insert(Client {
             socket: Socket::new(socket, connection),
             port: None,
@@ -313,6 +363,8 @@ impl<P: Protocol> StreamFront<P> {
             token,
             accepted_at_us: None,
             space: SpaceWait::default(),
+            is_in_doubt: true,
+            has_ended: false,
         });
         self.touched.push(key);
         key
@@ -332,8 +384,12 @@ impl<P: Protocol> StreamFront<P> {
                     if thread != self.thread {
                         client.moving_to = Some(thread);
                     } else {
-                        self.enforce_share(key, port, io);
+                        self.begin(key, port, io);
                     }
+                }
+                Some(Event::FirstWrite(request)) => {
+                    io.expect_successor();
+                    self.submit(key, request, io);
                 }
                 Some(Event::Request(request)) => self.submit(key, request, io),
             }
@@ -343,13 +399,66 @@ impl<P: Protocol> StreamFront<P> {
     fn submit(&mut self, key: usize, request: Request<P::Op>, io: &mut FrontIo) {
         let client = &mut self.clients[key];
         let port = client.port.expect("a client selects its volume before it sends requests");
-        client.ops += 1;
         let Request { op, pending } = request;
-        let may_wait = op.is_write() && self.protocol.is_device(&client.socket.connection);
+        let is_write = op.is_write();
+        if client.is_in_doubt {
+            client.check(|| is_write, io);
+            if client.socket.is_closed() {
+                return;
+            }
+        }
+        client.ops += 1;
+        let may_wait = is_write && self.protocol.is_device(&client.socket.connection);
         let write = may_wait.then(|| op.clone());
-        let op_key =
-            self.ops.insert(ClientRequest { client: key, pending, write, was_held: false });
+        let op_key = self.ops.insert(ClientRequest {
+            client: key,
+            pending,
+            write,
+            is_write,
+            was_held: false,
+        });
         io.submit(port, op_key as u64, op);
+    }
+
+    /// Ends the clients that are gone, of all ports or of `only` one. A client without requests in flight is
+    /// checked at its next one, because the bytes that it has left may be an orderly close.
+    fn check_clients(&mut self, only: Option<PortKey>, io: &mut FrontIo) {
+        let mut closed = Vec::new();
+        for (key, client) in &mut self.clients {
+            if client.has_ended || only.is_some_and(|port| client.port != Some(port)) {
+                continue;
+            }
+            client.is_in_doubt = true;
+            if client.ops > 0 {
+                let has_writes = || self.ops.iter().any(|(_, op)| op.client == key && op.is_write);
+                client.check(has_writes, io);
+            }
+            if client.socket.is_closed() {
+                closed.push(key);
+            }
+        }
+        for key in closed {
+            self.end_client(key, io);
+            self.touched.push(key);
+        }
+    }
+
+    /// Handles the close of a client's socket, and abandons its writes in flight.
+    fn end_client(&mut self, key: usize, io: &mut FrontIo) {
+        let client = &mut self.clients[key];
+        client.has_ended = true;
+        let is_by_client = client.socket.was_closed_by_client();
+        client.socket.connection.on_closed(is_by_client);
+        if client.ops == 0 {
+            return;
+        }
+        let port = client.port.expect("it has sent a request");
+        for (op_key, op) in &self.ops {
+            // A write that waits for space is not in flight, and is dropped instead of being repeated.
+            if op.client == key && op.is_write && !self.held.contains(&op_key) {
+                io.abandon(port, op_key as u64);
+            }
+        }
     }
 
     /// Holds the write of a block device that has found no space. Returns whether it did.
@@ -413,7 +522,14 @@ impl<P: Protocol> StreamFront<P> {
         }
         client.socket.offloads = client.port.is_some_and(|port| io.ports.is_divided(port));
         client.socket.start_io(key, client.moving_to.is_none(), io);
-        if client.socket.is_closed() && client.socket.is_idle() && client.ops == 0 {
+        if !client.socket.is_closed() {
+            return;
+        }
+        let is_over = client.socket.is_idle() && client.ops == 0;
+        if !client.has_ended {
+            self.end_client(key, io);
+        }
+        if is_over {
             self.clients.remove(key);
         }
     }
@@ -465,6 +581,7 @@ impl<P: Protocol> FrontEnd for StreamFront<P> {
             client.space.end();
         }
         client.ops -= 1;
+        let was_dropped = client.has_ended && matches!(result, Err(ClientError::Interrupted));
         let (completed, next) =
             self.protocol.on_result(&mut client.socket.connection, pending, result);
         if let Some(request) = next
@@ -473,7 +590,11 @@ impl<P: Protocol> FrontEnd for StreamFront<P> {
             self.submit(key, request, io);
         }
         self.touched.push(key);
-        Some(completed)
+        (!was_dropped).then_some(completed)
+    }
+
+    fn check_senders(&mut self, io: &mut FrontIo) {
+        self.check_clients(None, io);
     }
 
     fn on_change(&mut self, change: VolumeChange, _io: &mut FrontIo) {

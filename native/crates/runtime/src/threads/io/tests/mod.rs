@@ -3,4 +3,5 @@
 mod gateway;
 pub mod loans;
 pub mod rig;
+pub mod successors;
 pub mod suite;

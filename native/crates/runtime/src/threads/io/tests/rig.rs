@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use shoal_budget::RequestBudget;
 use shoal_engine::client::ClientOp;
-use shoal_engine::head::{Chain, HeadConfig, HeadEvent, HeadTiming, ReadMode};
+use shoal_engine::head::{Chain, HeadConfig, HeadEvent, HeadTiming, RateLimits, ReadMode};
 use shoal_engine::shared::{ForwarderId, Roster, SharedEvent, SharedTiming, SharedVolume};
 use shoal_nbd::{BlockSizes, Export};
 use shoal_types::buffer::BufferPool;
@@ -254,14 +254,36 @@ impl Rig {
     /// Starts the forwarder, and replaces the previous head with one behind it.
     pub fn add_shared_head(&mut self) {
         self.send_shared(SharedMessage::DropHead(self.head));
+        self.send_shared(SharedMessage::Event(SharedEvent::Start(self.forwarder())));
+        self.start_shared_head();
+    }
+
+    fn start_shared_head(&mut self) {
         self.last_key += 1;
         self.head = self.last_key;
         let head = NewHead { key: self.head, config: head_config() };
         self.send_shared(SharedMessage::AddHead(Box::new(head)));
         self.grant();
-        self.send_shared(SharedMessage::Event(SharedEvent::Start(self.forwarder())));
         self.send_roster(VOLUME_BLOCKS * BLOCK);
         self.send_shared(SharedMessage::Event(SharedEvent::HeadStarted));
+    }
+
+    /// Stops the head behind the forwarder, whose requests then get no answer.
+    pub fn lose_shared_head(&mut self) {
+        self.send_shared(SharedMessage::Event(SharedEvent::HeadStopped));
+        self.send_shared(SharedMessage::DropHead(self.head));
+    }
+
+    /// Starts the next head, to which the forwarder resends its requests, and runs.
+    pub fn restore_shared_head(&mut self) {
+        self.start_shared_head();
+        self.run();
+    }
+
+    pub fn limit_iops(&mut self, iops: u64) {
+        let limits = RateLimits { iops: iops.try_into().ok(), ..RateLimits::default() };
+        let chain = Box::new(Chain { limits, ..head_config().chain });
+        self.send_to_head(HeadEvent::Chain { chain, views: Vec::new() });
     }
 
     fn forwarder(&self) -> ForwarderId {
@@ -490,6 +512,15 @@ impl Rig {
     /// Advances the clock of the volume's thread, and runs.
     pub fn advance(&mut self, duration_us: u64) {
         self.threads[HOME].context.now_us += duration_us;
+        self.run();
+    }
+
+    /// Lets time pass in which the volume's thread does nothing. It then resumes as its event loop would.
+    pub fn pause(&mut self, duration_us: u64) {
+        let thread = &mut self.threads[HOME];
+        thread.context.now_us += duration_us;
+        thread.follow_succession();
+        thread.volumes.tick(&mut thread.context);
         self.run();
     }
 

@@ -11,7 +11,7 @@ use super::rig::{BLOCK, BUDGET_BYTES, Rig, Route, VOLUME_BLOCKS};
 use crate::threads::io::IoMessage;
 use crate::threads::io::fronts::load::{self, Load, LoadError, LoadRequest};
 
-const ROUTES: [Route; 3] = [Route::Head, Route::Lanes, Route::Forwarder];
+pub const ROUTES: [Route; 3] = [Route::Head, Route::Lanes, Route::Forwarder];
 /// The number of requests in a burst.
 pub const BURST: u32 = 3;
 

@@ -14,6 +14,9 @@ use shoal_engine::shared::{FromHead, REQUEST_BYTES_MAX, ToHead, WINDOW_REQUESTS,
 /// The size up to which a forwarded request does not count against the memory budget, and is never
 /// delayed by it. That includes every request with priority.
 const SMALL_BYTES_MAX: u64 = 16 << 10;
+/// The silence after which a connection may deliver the writes of clients that have died long ago, because
+/// one of its ends was paused (rule B11 of `docs/internals/shared-volumes.md`).
+const SILENCE_US_MAX: u64 = 10_000_000;
 
 /// A forwarded read or write that is large enough to count against the memory budget.
 #[derive(Clone, Copy)]
@@ -30,13 +33,25 @@ pub struct ForwardedRequests {
     started: HashMap<u64, Transfer>,
     /// The reads that wait for room, with their numbers.
     waiting: VecDeque<(u64, ToHead)>,
+    /// When the last timely message arrived.
+    heard_us: u64,
 }
 
 impl ForwardedRequests {
-    pub fn new(budget: &RequestBudget) -> Self {
+    pub fn new(budget: &RequestBudget, now_us: u64) -> Self {
         let reads = budget.share();
         let writes = budget.share();
-        Self { reads, writes, started: HashMap::new(), waiting: VecDeque::new() }
+        Self { reads, writes, started: HashMap::new(), waiting: VecDeque::new(), heard_us: now_us }
+    }
+
+    /// Notes the arrival of a message, and returns whether it may be used. Otherwise no later one may either,
+    /// and the connection must be closed. The forwarder then resends the writes whose senders still exist.
+    pub fn is_timely(&mut self, now_us: u64) -> bool {
+        let is_timely = now_us < self.heard_us + SILENCE_US_MAX;
+        if is_timely {
+            self.heard_us = now_us;
+        }
+        is_timely
     }
 
     /// Returns a message that has arrived, unless it has to wait for [`Self::next_ready`].
@@ -127,7 +142,7 @@ mod tests {
     #[test]
     fn large_reads_take_turns_while_everything_else_passes() {
         let budget = RequestBudget::new(0, 1);
-        let mut requests = ForwardedRequests::new(&budget);
+        let mut requests = ForwardedRequests::new(&budget, 0);
         let passed = [1, 2, 3, 4].map(|number| requests.on_message(read(number, LARGE)).is_some());
         assert_eq!(passed, [true, false, false, false]);
         let data = vec![0; LARGE as usize].into();
@@ -153,8 +168,16 @@ mod tests {
     }
 
     #[test]
+    fn nothing_is_trusted_after_a_long_silence() {
+        let mut requests = ForwardedRequests::new(&RequestBudget::new(0, 1), 0);
+        let step_us = SILENCE_US_MAX - 1;
+        let arrivals_us = [step_us, 2 * step_us, 3 * step_us + 1, 3 * step_us + 2];
+        assert_eq!(arrivals_us.map(|at_us| requests.is_timely(at_us)), [true, true, false, false]);
+    }
+
+    #[test]
     fn a_forwarder_beyond_its_window_cannot_grow_the_queue() {
-        let mut requests = ForwardedRequests::new(&RequestBudget::new(0, 1));
+        let mut requests = ForwardedRequests::new(&RequestBudget::new(0, 1), 0);
         for number in 0..4 * WINDOW_REQUESTS as u64 {
             requests.on_message(read(number, LARGE));
         }

@@ -108,6 +108,13 @@ pub struct Finished {
     trace: OpTrace,
 }
 
+impl Finished {
+    /// Returns the port and the ID of the request.
+    pub fn key(&self) -> (PortKey, u64) {
+        (self.port, self.op_id)
+    }
+}
+
 /// The volumes of one I/O thread.
 pub struct Volumes {
     ports: Ports,
@@ -200,7 +207,23 @@ impl Volumes {
         self.shared.dispatch(context.now_us, port, SharedEvent::Gateway(request));
     }
 
-    fn refuse(&mut self, port: PortKey, op_id: u64, error: ClientError) {
+    /// Stops a write whose sender is gone, as far as it has not been sent. It then ends with
+    /// [`ClientError::Interrupted`], and otherwise as usual.
+    pub fn abandon(&mut self, port: PortKey, op_id: u64, now_us: u64) {
+        if let Some(head) = self.ports.get(port).and_then(|port| port.route.exclusive_head()) {
+            // The head keeps its time. Otherwise its limits would admit the write that is abandoned next.
+            self.heads.dispatch(0, head, HeadEvent::Abandon { op_id });
+        }
+        self.shared.dispatch(now_us, port, SharedEvent::Abandon { op_id });
+    }
+
+    /// Shows the heads of the shared volumes that this thread is running, if that is due.
+    pub fn keep_alive(&mut self, now_us: u64) {
+        self.shared.keep_alive(now_us);
+    }
+
+    /// Ends a request without submitting it.
+    pub fn refuse(&mut self, port: PortKey, op_id: u64, error: ClientError) {
         let verdict = Verdict::Done(Err(error));
         self.finished.push_back(Finished { port, op_id, verdict, trace: OpTrace::default() });
     }

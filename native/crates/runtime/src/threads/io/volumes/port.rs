@@ -88,6 +88,11 @@ impl Ports {
         self.get(key).is_some_and(|port| port.is_divided)
     }
 
+    /// Returns whether the port leads to a forwarder, so that other peers may write to its volume too.
+    pub fn is_shared(&self, key: PortKey) -> bool {
+        self.get(key).is_some_and(|port| matches!(port.route, Route::Forwarder { .. }))
+    }
+
     pub(super) fn get_mut(&mut self, key: PortKey) -> Option<&mut Port> {
         self.by_key.get_mut(&key)
     }

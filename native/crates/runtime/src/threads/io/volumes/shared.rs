@@ -28,6 +28,9 @@ use crate::threads::io::context::IoContext;
 /// The most bytes of answers that may wait for a forwarder. Only one that sends requests without
 /// reading the answers reaches it.
 const UNSENT_BYTES_MAX: u64 = 4 * WINDOW_BYTES;
+/// How often a forwarder sends a message even without requests. It is well below the silence after which
+/// the head's peer distrusts a connection.
+const KEEP_ALIVE_US: u64 = 3_000_000;
 
 /// A message for one shared volume of an I/O thread.
 pub enum SharedMessage {
@@ -97,6 +100,7 @@ pub struct SharedVolumes {
     commands: VecDeque<(PortKey, SharedCommand)>,
     /// The earliest time at which a shared volume may have work to do.
     due_us: Option<u64>,
+    keep_alive_at_us: u64,
     scratch: Vec<SharedCommand>,
 }
 
@@ -111,6 +115,7 @@ impl SharedVolumes {
             accepted: 0,
             commands: VecDeque::new(),
             due_us: None,
+            keep_alive_at_us: 0,
             scratch: Vec::new(),
         }
     }
@@ -188,6 +193,17 @@ impl SharedVolumes {
         }
     }
 
+    pub fn keep_alive(&mut self, now_us: u64) {
+        if now_us < self.keep_alive_at_us {
+            return;
+        }
+        self.keep_alive_at_us = now_us + KEEP_ALIVE_US;
+        let remote = self.volumes.iter().filter(|(_, hosted)| hosted.outbound.is_some());
+        for key in Vec::from_iter(remote.map(|(key, _)| *key)) {
+            self.dispatch(now_us, key, SharedEvent::KeepAlive);
+        }
+    }
+
     // Connections.
 
     /// Takes the connection of another peer's forwarder, or drops it if the volume is gone.
@@ -204,7 +220,7 @@ impl SharedVolumes {
             self.accepted += 1;
             let link = self.accepted << 32 | conn as u64;
             self.by_conn.insert(conn, (key, End::Head { link, peer }));
-            self.forwarded.insert(conn, ForwardedRequests::new(&self.budget));
+            self.forwarded.insert(conn, ForwardedRequests::new(&self.budget, context.now_us));
         }
     }
 
@@ -257,7 +273,11 @@ impl SharedVolumes {
         let Some((key, end, message)) = found else { return };
         let event = match (end, message) {
             (End::Head { link, peer }, Some(Forwarded::ToHead(message))) => {
-                let Some(message) = self.requests_of(link).on_message(message) else { return };
+                let requests = self.requests_of(link);
+                if !requests.is_timely(now_us) {
+                    return self.commands.push_back((key, SharedCommand::Reject { link }));
+                }
+                let Some(message) = requests.on_message(message) else { return };
                 SharedEvent::ToHead { link, peer, message }
             }
             (End::Forwarder { attempt }, Some(Forwarded::FromHead(message))) => {

@@ -114,7 +114,7 @@ pub struct ListedSession {
 }
 
 impl ListedSession {
-    /// Returns whether the login may be answered (docs/internals/clients.md, rule C10).
+    /// Returns whether the login may be answered (docs/internals/clients.md, rule C4).
     pub fn may_answer(&self) -> bool {
         let logins = &self.directory.logins;
         self.login.as_ref().is_none_or(|login| logins.lock().may_answer(login, self.id))

@@ -159,7 +159,12 @@ impl IscsiFront {
         let pool = self.pool.clone();
         let connection = Connection::new(directory, source.ip(), random::bytes(), pool)
             .with_budget(&self.budget);
-        self.insert(Socket::new(socket.into(), connection), source, self.tokens.clone(), io.now_us);
+        self.insert(
+            Socket::new(Arc::new(socket.into()), connection),
+            source,
+            self.tokens.clone(),
+            io.now_us,
+        );
     }
 
     fn insert(

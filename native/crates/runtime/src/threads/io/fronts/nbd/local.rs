@@ -2,7 +2,8 @@
 //! process has used an export that has ended, and lets one process write to a volume that is not shared
 //! (`docs/internals/clients.md`).
 
-use std::sync::Arc;
+use std::os::fd::OwnedFd;
+use std::sync::{Arc, Weak};
 
 use shoal_nbd::{Export, ExportEntry, Exports, LookupError};
 use shoal_types::VolumeId;
@@ -40,7 +41,13 @@ enum Writing {
 }
 
 impl Access {
-    /// Gives the tickets up, because the client has closed the export in an orderly way (rule C3).
+    /// Returns whether the connection has the right to write already.
+    #[inline]
+    pub fn is_writing(&self) -> bool {
+        matches!(self.writing, Writing::Begun(_))
+    }
+
+    /// Gives the tickets up, because the client has closed the export in an orderly way (rule C1).
     pub fn depart(self) {
         self.pass.depart();
         if let Writing::Begun(pass) = self.writing {
@@ -54,6 +61,7 @@ pub struct LocalVisitor {
     pub offered: Arc<dyn Exports + Send + Sync>,
     pub is_on_own_socket: bool,
     pub process: Process,
+    pub socket: Weak<OwnedFd>,
     pub directory: Arc<ExportDirectory>,
     pub clients: Arc<LocalClients>,
 }
@@ -80,11 +88,12 @@ impl LocalVisitor {
             Admission::Fenced(_) => return Err(LookupError::Fenced),
             Admission::Deferred => return Err(LookupError::Refused),
         };
-        let writing = self.clients.resume_writing(&pass).map_or(Writing::NotYet, Writing::Begun);
+        let resumed = self.clients.resume_writing(&pass, self.writer(target.volume).process);
+        let writing = resumed.map_or(Writing::NotYet, |pass| self.writing(pass));
         Ok(Some(Access { volume: target.volume, pass, writing }))
     }
 
-    /// Returns whether a connection may write. Its first write decides that (rule C9). A process that is
+    /// Returns whether a connection may write. Its first write decides that (rule C5). A process that is
     /// refused is fenced, because what it has read is outdated even after the other one has exited.
     pub fn may_write(&self, access: &mut Access) -> bool {
         if let Writing::NotYet = access.writing {
@@ -93,16 +102,28 @@ impl LocalVisitor {
                 access.pass.revoke();
                 Writing::Refused
             } else {
-                Writing::Begun(self.clients.begin_writing(&access.pass))
+                let program = self.writer(access.volume).process;
+                self.writing(self.clients.begin_writing(&access.pass, program))
             };
         }
-        matches!(access.writing, Writing::Begun(_))
+        access.is_writing()
+    }
+
+    fn writing(&self, pass: Pass) -> Writing {
+        Writing::Begun(pass.extend_to(self.socket.clone()))
+    }
+
+    /// Returns the client under whose name this one writes to a volume.
+    fn writer(&self, volume: VolumeId) -> Client {
+        let client = Client { process: self.process, volume, protocol: Protocol::Nbd };
+        Client { process: self.clients.program_of(client), ..client }
     }
 
     fn has_rival(&self, target: &ExportTarget) -> bool {
         let ids = &target.ids;
         let has_host = self.directory.tls.writers.lock().writer_of(target.volume).is_some();
-        let has_process = || self.clients.rival_writer(self.client(target), &ids.all).is_some();
+        let has_process =
+            || self.clients.rival_writer(self.writer(target.volume), &ids.all).is_some();
         !ids.is_shared && (has_host || has_process())
     }
 

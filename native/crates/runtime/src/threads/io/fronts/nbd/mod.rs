@@ -10,7 +10,7 @@ mod tests;
 pub mod tls;
 mod translate;
 
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
 use shoal_budget::RequestBudget;
@@ -64,7 +64,7 @@ pub fn serve_kernel(
 ) -> FrontMessage {
     FrontMessage::new(move |front: &mut NbdFront, io| {
         let connection = Session::for_kernel(connection.with_budget(&front.protocol().budget));
-        front.adopt(MovedClient { port, socket, connection, token }, io);
+        front.adopt(MovedClient { port, socket: Arc::new(socket), connection, token }, io);
     })
 }
 
@@ -109,7 +109,8 @@ impl Protocol for Nbd {
     type Connection = Session;
     type Op = PendingOp;
 
-    fn accept(&self, socket: BorrowedFd, only: Option<VolumeId>) -> Option<Session> {
+    fn accept(&self, owner: &Arc<OwnedFd>, only: Option<VolumeId>) -> Option<Session> {
+        let socket = owner.as_fd();
         let directory = self.directory.clone();
         let offered: Arc<dyn Exports + Send + Sync> = match only {
             Some(volume) => Arc::new(SingleExport { directory, volume }),
@@ -122,6 +123,7 @@ impl Protocol for Nbd {
                 offered: offered.clone(),
                 is_on_own_socket: only.is_some(),
                 process,
+                socket: Arc::downgrade(owner),
                 directory: self.directory.clone(),
                 clients: self.clients.clone(),
             })
@@ -153,13 +155,19 @@ impl Protocol for Nbd {
                         request.command,
                         Command::Write { .. } | Command::Trim { .. } | Command::WriteZeroes { .. }
                     );
-                    if is_change && !session.may_write() {
+                    let is_first_write = is_change && session.lacks_right();
+                    if is_first_write && !session.may_write() {
                         session.nbd.reply_error(tag, Errno::NotPermitted);
                         continue;
                     }
                     match translate::client_op(&request, session.nbd.first_context()) {
                         Ok(Some(op)) => {
-                            return Some(Event::Request(piece(tag, offset, length.into(), op)));
+                            let request = piece(tag, offset, length.into(), op);
+                            return Some(if is_first_write {
+                                Event::FirstWrite(request)
+                            } else {
+                                Event::Request(request)
+                            });
                         }
                         Ok(None) => session.nbd.reply_ok(tag),
                         Err(errno) => session.nbd.reply_error(tag, errno),

@@ -51,6 +51,12 @@ impl Session {
         self.keeps_tickets = true;
     }
 
+    /// Returns whether the client has yet to get the right to write.
+    #[inline]
+    pub fn lacks_right(&self) -> bool {
+        self.access.as_ref().is_some_and(|access| !access.is_writing())
+    }
+
     /// Returns whether the client may change the volume, and records that it does.
     pub fn may_write(&mut self) -> bool {
         match (&self.visitor, &mut self.access) {
@@ -120,6 +126,10 @@ unsafe impl Connection for Session {
 
     fn is_ending(&self) -> bool {
         self.is_ending
+    }
+
+    fn has_said_goodbye(&self) -> bool {
+        self.nbd.has_disconnected()
     }
 
     fn is_finished(&self) -> bool {

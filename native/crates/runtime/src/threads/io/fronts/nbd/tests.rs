@@ -11,6 +11,7 @@ use crate::threads::io::fronts::stream::tests::{
 };
 use crate::threads::io::fronts::tests::PORT;
 use crate::threads::io::tests::rig::{BLOCK, Rig, VOLUME_BLOCKS, export};
+use crate::threads::io::tests::successors;
 use crate::threads::io::tests::suite::{
     BURST, Outcome, QueueingClient, TestClient, front_end_suite, memory_budget_suite,
 };
@@ -103,6 +104,16 @@ front_end_suite!(kernel_client, NbdClient<true>);
 front_end_suite!(kernel_space, NbdClient<true>, a_write_waits_a_limited_time_for_space);
 memory_budget_suite!(export_budget, NbdClient<false>);
 memory_budget_suite!(kernel_budget, NbdClient<true>);
+
+#[test]
+fn no_write_outlives_its_sender() {
+    successors::no_write_outlives_its_sender::<NbdClient<false>>();
+}
+
+#[test]
+fn each_mutant_of_the_succession_is_detected() {
+    successors::each_mutant_of_the_succession_is_detected::<NbdClient<false>>();
+}
 
 #[test]
 fn the_kernel_client_outlives_the_export_and_drops_its_token_on_disconnect() {

@@ -2,11 +2,14 @@
 //! bytes come from and go to its [`Connection`].
 
 use std::io::IoSlice;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::sync::Arc;
 
 use io_uring::{opcode, squeue, types};
 
 use super::{Connection, RECV, SEND};
+use crate::clients::has_hung_up;
+use crate::net::tcp_info;
 use crate::ring::{POLL_FIRST, Sends};
 use crate::threads::io::fronts::FrontIo;
 
@@ -14,6 +17,11 @@ use crate::threads::io::fronts::FrontIo;
 const SEND_PARTS_MAX: usize = 64;
 /// The size from which the copy of a send or a receive costs more than waking a worker of the ring.
 const OFFLOAD_BYTES_MIN: usize = 32 << 10;
+/// The silence after which the host of a client on TCP is taken for dead. A live one answers a keepalive
+/// probe after 5 s of silence.
+const SILENCE_MS_MAX: u32 = 15_000;
+/// The state of a TCP socket whose other end has been closed, from include/net/tcp_states.h.
+const TCP_CLOSE_WAIT: u8 = 8;
 
 /// The message headers that the kernel reads during an operation. They live on the heap.
 struct Vectors {
@@ -25,13 +33,15 @@ struct Vectors {
 
 /// One client's socket and protocol state.
 pub struct Socket<C> {
-    fd: OwnedFd,
+    fd: Arc<OwnedFd>,
     pub connection: C,
     vectors: Box<Vectors>,
     is_receiving: bool,
     sends: Sends,
     /// The socket failed or was closed, so nothing more is received or sent.
     is_closed: bool,
+    /// Whether the client's kernel has closed the connection, and not this peer or a timeout.
+    was_closed_by_client: bool,
     /// Whether receiving is paused for lack of buffer space, so a disconnect would go unnoticed.
     is_recv_paused: bool,
     /// Whether the ring's kernel workers make the large copies, in order to relieve this thread.
@@ -41,7 +51,7 @@ pub struct Socket<C> {
 }
 
 impl<C: Connection> Socket<C> {
-    pub fn new(fd: OwnedFd, connection: C) -> Self {
+    pub fn new(fd: Arc<OwnedFd>, connection: C) -> Self {
         let empty = libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 0 };
         // SAFETY: all zeros is a valid empty message header.
         let header: libc::msghdr = unsafe { std::mem::zeroed() };
@@ -58,6 +68,7 @@ impl<C: Connection> Socket<C> {
             is_receiving: false,
             sends: Sends::default(),
             is_closed: false,
+            was_closed_by_client: false,
             is_recv_paused: false,
             offloads: false,
             received_bytes: 0,
@@ -157,14 +168,38 @@ impl<C: Connection> Socket<C> {
     /// Returns whether the client has disconnected, polling the socket if receiving is paused. A
     /// client that closed only its sending side still counts as connected.
     pub fn is_gone(&mut self) -> bool {
-        if self.is_recv_paused && !self.is_closed {
-            let mut pollfd = libc::pollfd { fd: self.fd.as_raw_fd(), events: 0, revents: 0 };
-            // SAFETY: the pointer refers to exactly one `pollfd`.
-            if unsafe { libc::poll(&raw mut pollfd, 1, 0) } > 0 {
-                self.close();
-            }
+        if self.is_recv_paused && !self.is_closed && has_hung_up(self.fd.as_fd()) {
+            self.on_broken();
         }
         self.is_closed
+    }
+
+    /// Closes the socket if the client has, even if some of its bytes have not been received yet. TCP shows
+    /// the death of a process only as the close of its sending side, so that counts unless it was announced.
+    pub fn check_hangup(&mut self) {
+        let has_died = || !self.connection.has_said_goodbye() && self.is_closed_on_tcp();
+        if !self.is_closed && (has_hung_up(self.fd.as_fd()) || has_died()) {
+            self.on_broken();
+        }
+    }
+
+    fn is_closed_on_tcp(&self) -> bool {
+        tcp_info(self.fd.as_fd()).tcpi_state == TCP_CLOSE_WAIT
+    }
+
+    /// Returns whether the client's host has not been heard for long. That is never so on a Unix socket.
+    pub fn is_silent(&self) -> bool {
+        let info = tcp_info(self.fd.as_fd());
+        info.tcpi_last_ack_recv.min(info.tcpi_last_data_recv) >= SILENCE_MS_MAX
+    }
+
+    /// Closes a socket whose connection has ended. A timeout follows a long silence, and so does the reset
+    /// from a host that has given the connection up. The error cannot show that, because only one call gets it.
+    fn on_broken(&mut self) {
+        if !self.is_closed {
+            self.was_closed_by_client = self.is_closed_on_tcp() || !self.is_silent();
+            self.close();
+        }
     }
 
     /// Handles the completion of a receive.
@@ -175,9 +210,8 @@ impl<C: Connection> Socket<C> {
         match result {
             // SAFETY: the kernel has written `result` bytes to the receive buffers.
             1.. if !self.is_closed => unsafe { self.connection.received(result as usize) },
-            0 => self.close(),
             _ if is_transient(result) => {}
-            _ => self.close(),
+            _ => self.on_broken(),
         }
     }
 
@@ -187,12 +221,16 @@ impl<C: Connection> Socket<C> {
         match result {
             0.. => self.connection.advance(result as usize),
             _ if is_transient(result) => {}
-            _ => self.close(),
+            _ => self.on_broken(),
         }
     }
 
     pub fn is_closed(&self) -> bool {
         self.is_closed
+    }
+
+    pub fn was_closed_by_client(&self) -> bool {
+        self.was_closed_by_client
     }
 
     /// Returns whether no ring operation is in flight, so that the client can be moved or dropped.
@@ -223,7 +261,7 @@ impl<C: Connection> Socket<C> {
     ///
     /// # Panics
     /// If a ring operation is in flight.
-    pub fn into_parts(self) -> (OwnedFd, C) {
+    pub fn into_parts(self) -> (Arc<OwnedFd>, C) {
         assert!(self.is_idle(), "an operation is still in flight");
         (self.fd, self.connection)
     }

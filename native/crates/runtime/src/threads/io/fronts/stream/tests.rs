@@ -106,8 +106,10 @@ impl Fixture {
         let pool = self.host.parts.pool.clone();
         let nbd = shoal_nbd::Connection::for_kernel(export(SIZE_BYTES), Limits::default(), pool);
         let connection = if is_kernel { Session::for_kernel(nbd) } else { Session::new(nbd) };
-        self.front
-            .adopt(MovedClient { port: PORT, socket, connection, token }, &mut self.host.io());
+        self.front.adopt(
+            MovedClient { port: PORT, socket: Arc::new(socket), connection, token },
+            &mut self.host.io(),
+        );
         self.flush();
         theirs
     }

@@ -15,6 +15,7 @@ pub struct Host {
     pub ports: Ports,
     pub requests: Vec<Submission>,
     pub forwarded: Vec<(PortKey, GatewayRequest)>,
+    pub succession: Succession<Submission>,
     pub parts: FrontParts,
     /// Receives the messages to this thread and to a second one.
     pub inbox: Mailbox<IoMessage>,
@@ -29,6 +30,7 @@ impl Host {
             ports: Ports::with(PORT, VolumeId(1)),
             requests: Vec::new(),
             forwarded: Vec::new(),
+            succession: Succession::default(),
             parts: FrontParts {
                 thread: 0,
                 threads: vec![sender; 2],
@@ -51,6 +53,7 @@ impl Host {
             front: 0,
             requests: &mut self.requests,
             forwarded: &mut self.forwarded,
+            succession: &mut self.succession,
         }
     }
 

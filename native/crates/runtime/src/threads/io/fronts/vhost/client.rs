@@ -52,6 +52,8 @@ pub struct Client {
     channel: Option<OwnedFd>,
     calls: BTreeMap<u8, Call>,
     awaits_turn: bool,
+    /// Whether the connection has to be checked before further requests are started.
+    pub is_in_doubt: bool,
     /// Whether the report of local clients currently shows this device as waiting for space.
     is_reported_waiting: bool,
     /// Binds the client's process to the export, unless that process is unknown.
@@ -79,6 +81,7 @@ impl Client {
             channel,
             calls,
             awaits_turn: false,
+            is_in_doubt: false,
             is_reported_waiting: false,
             pass,
             running,

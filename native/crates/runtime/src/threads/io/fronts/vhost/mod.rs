@@ -14,13 +14,13 @@ mod socket;
 mod tests;
 mod waits;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
 use shoal_budget::{RequestBudget, Share};
-use shoal_engine::client::{ClientError, ClientReply, OpResult};
+use shoal_engine::client::{ClientError, ClientReply, OpKind, OpResult};
 use shoal_types::VolumeId;
 use shoal_types::buffer::BufferPool;
 use shoal_vhost::{Device, Disk, LentPiece, Step};
@@ -58,6 +58,7 @@ pub(super) fn front_end(parts: &FrontParts) -> Box<dyn FrontEnd> {
         touched: Vec::new(),
         ops: Slab::new(),
         orphans: BTreeMap::new(),
+        has_new_orphans: false,
         waits: Waits::default(),
         backoffs: BTreeMap::new(),
         space_probe_us: None,
@@ -152,6 +153,8 @@ struct VhostFront {
     /// The requests in flight of clients that have disconnected. The next client of the volume
     /// waits for them, so that an old write cannot follow its own resubmission (rule V5).
     orphans: BTreeMap<VolumeId, Orphans>,
+    /// Whether some of those are writes that have yet to be abandoned.
+    has_new_orphans: bool,
     waits: Waits,
     /// When each listener that has failed accepts again.
     backoffs: BTreeMap<VolumeId, u64>,
@@ -225,6 +228,17 @@ impl FrontEnd for VhostFront {
         Some(description)
     }
 
+    fn check_senders(&mut self, io: &mut FrontIo) {
+        self.clients.iter_mut().for_each(|(_, client)| client.is_in_doubt = true);
+        let requesters = self.ops.iter().filter_map(|(_, op)| op.requester);
+        for key in BTreeSet::from_iter(requesters.map(|(client, _)| client)) {
+            if self.clients[key].has_hung_up() {
+                self.close(key, End::HungUp);
+            }
+        }
+        self.abandon_orphans(io);
+    }
+
     fn on_change(&mut self, change: VolumeChange, _io: &mut FrontIo) {
         match change {
             VolumeChange::Opened { port, volume } => {
@@ -257,6 +271,7 @@ impl FrontEnd for VhostFront {
                 Err(end) => self.close(key, end),
             }
         }
+        self.abandon_orphans(io);
         let now_us = io.now_us;
         for (volume, _) in self.backoffs.extract_if(.., |_, until_us| *until_us <= now_us) {
             self.waits.start(
@@ -295,6 +310,10 @@ impl VhostFront {
     fn start_requests(&mut self, key: usize, io: &mut FrontIo) -> Result<(), End> {
         if !self.may_start(key) {
             return Ok(());
+        }
+        // The queues of a machine that has died stay mapped, with the requests that it has left there.
+        if std::mem::take(&mut self.clients[key].is_in_doubt) && self.clients[key].has_hung_up() {
+            return Err(End::HungUp);
         }
         let export = self.exports.get(&self.clients[key].volume);
         let is_divided = export.is_some_and(|export| io.ports.is_divided(export.port));
@@ -457,11 +476,25 @@ impl VhostFront {
             if op.is_of(key) {
                 op.requester = None;
                 op.lender = None;
+                self.has_new_orphans = true;
                 let none = || Orphans { count: 0, memory: self.budget.share() };
                 let orphans = self.orphans.entry(op.volume).or_insert_with(none);
                 orphans.count += 1;
                 orphans.memory.add(op.data_bytes);
                 self.clients[key].memory.release(op.data_bytes);
+            }
+        }
+    }
+
+    /// Abandons the writes of the clients that are gone or fenced (rule C6 of `docs/internals/clients.md`).
+    fn abandon_orphans(&mut self, io: &mut FrontIo) {
+        if !std::mem::take(&mut self.has_new_orphans) {
+            return;
+        }
+        for (key, op) in &self.ops {
+            if op.requester.is_none() && matches!(op.description.kind, OpKind::Write | OpKind::Zero)
+            {
+                io.abandon(op.port, key as u64);
             }
         }
     }
@@ -515,7 +548,9 @@ impl VhostFront {
         let export = self.exports.get_mut(&volume).expect("only an export has a listener");
         let (pass, is_fenced) = match owner.map(|owner| self.processes.admit(owner, id, &[id])) {
             None => (None, false),
-            Some(Admission::Admitted(pass)) => (Some(pass), false),
+            Some(Admission::Admitted(pass)) => {
+                (Some(pass.extend_to(Arc::downgrade(&socket))), false)
+            }
             Some(Admission::Fenced(pass)) => (Some(pass), true),
             Some(Admission::Deferred) => return,
         };
@@ -530,11 +565,12 @@ impl VhostFront {
         } else {
             export.clients.push(key);
         }
+        io.expect_successor();
         self.waits.start(Awaited::Client(key, ClientEvent::Message), socket, io);
     }
 
     /// Returns whether the export has no room for `newcomer`. A machine keeps its place while it is
-    /// disconnected, because it will resend its writes (rule C8 of `docs/internals/clients.md`).
+    /// disconnected, because it will resend its writes (rule C5 of `docs/internals/clients.md`).
     fn is_taken(&self, volume: VolumeId, newcomer: Option<Process>) -> bool {
         let export = &self.exports[&volume];
         if export.clients.len() >= export.clients_max {

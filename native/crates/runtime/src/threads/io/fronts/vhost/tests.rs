@@ -195,6 +195,11 @@ memory_budget_suite!(budget, Machine);
 loan_suite!(loans, Machine);
 
 #[test]
+fn no_write_outlives_its_sender() {
+    crate::threads::io::tests::successors::no_write_outlives_its_sender::<Machine>();
+}
+
+#[test]
 fn a_lent_write_is_repeated_from_the_memory_that_has_replaced_its_own() {
     check_rule(|| {
         let (mut rig, _, mut machine) = started(Route::Lanes);

@@ -214,6 +214,13 @@ impl Exports for Visitor {
         let export = target.open_as(name)?;
         Ok(Export { read_only: export.read_only || is_read_only, ..export })
     }
+
+    /// Only one connection at a time may write, unless the volume is shared (rule C5).
+    fn allows_several_connections(&self, export: &Export) -> bool {
+        let is_exclusive = |volume| self.directory.tls.writers.lock().is_exclusive(volume);
+        let target = self.directory.get(&export.name);
+        export.read_only || target.is_some_and(|target| !is_exclusive(target.volume))
+    }
 }
 
 /// The entry of a session in the directory, which is removed when this is dropped.

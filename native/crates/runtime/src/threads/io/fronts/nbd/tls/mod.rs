@@ -7,9 +7,10 @@ mod session;
 mod write_gate;
 
 use std::net::TcpStream;
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
 
-use shoal_engine::client::{ClientError, OpResult};
+use shoal_engine::client::{ClientError, OpKind, OpResult};
 use shoal_nbd::{Connection, Errno, Limits};
 use shoal_types::VolumeId;
 
@@ -46,10 +47,10 @@ impl Protocol for NbdTls {
     type Connection = TlsSession;
     type Op = PendingOp;
 
-    fn accept(&self, socket: BorrowedFd, _only: Option<VolumeId>) -> Option<TlsSession> {
+    fn accept(&self, socket: &Arc<OwnedFd>, _only: Option<VolumeId>) -> Option<TlsSession> {
         let Nbd { directory, pool, budget, .. } = &self.0;
         // These calls fail if the client has reset the connection already.
-        let socket = TcpStream::from(socket.try_clone_to_owned().ok()?);
+        let socket = TcpStream::from(socket.try_clone().ok()?);
         crate::net::set_client_options(&socket).ok()?;
         let address = socket.local_addr().ok()?;
         let source = socket.peer_addr().ok()?;
@@ -72,11 +73,15 @@ impl Protocol for NbdTls {
                 Event::Opened { port, thread } => {
                     return session.open(port).map(|()| Event::Opened { port, thread });
                 }
-                Event::Request(request) => request,
+                Event::Request(request) | Event::FirstWrite(request) => request,
             };
             let decision = match &mut session.gate {
                 Some(gate) if request.op.is_write() => gate.decide(&self.0.clients, &self.1),
-                _ => Decision::Submit,
+                Some(gate) => {
+                    gate.note_read();
+                    Decision::Submit
+                }
+                None => Decision::Submit,
             };
             match decision {
                 Decision::Submit => {
@@ -108,6 +113,10 @@ impl Protocol for NbdTls {
         session.count_result();
         if next.is_some() {
             session.count_request();
+        } else if matches!(op.kind, OpKind::Write | OpKind::Zero)
+            && let Some(gate) = &mut session.gate
+        {
+            gate.end_write();
         }
         (completed, next)
     }

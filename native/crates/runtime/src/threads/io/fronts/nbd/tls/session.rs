@@ -16,6 +16,7 @@ use shoal_wire::trust::hosts::fingerprint;
 
 use super::directory::{ListedSession, Visitor};
 use super::write_gate::WriteGate;
+use crate::clients::hosts::End;
 use crate::threads::io::fronts::nbd::{ExportDirectory, PendingOp, Session};
 use crate::threads::io::fronts::stream::{Connection, Request};
 use crate::threads::io::volumes::PortKey;
@@ -253,8 +254,10 @@ impl TlsSession {
 
 impl Drop for TlsSession {
     fn drop(&mut self) {
-        if let Some(gate) = &mut self.gate {
-            gate.has_departed = self.plain.has_departed();
+        if let Some(gate) = &mut self.gate
+            && self.plain.has_departed()
+        {
+            gate.end = End::Departed;
         }
     }
 }
@@ -337,6 +340,26 @@ unsafe impl Connection for TlsSession {
     fn leave(&mut self) {
         self.held = None;
         self.plain.leave();
+    }
+
+    fn has_said_goodbye(&self) -> bool {
+        self.plain.has_said_goodbye()
+    }
+
+    fn is_awaited(&self) -> bool {
+        self.gate.as_ref().is_some_and(WriteGate::is_awaited)
+    }
+
+    fn on_closed(&mut self, is_by_client: bool) {
+        // Whether such a client has departed is known only once its last replies have been sent.
+        if self.has_said_goodbye() {
+            return;
+        }
+        // A client that this peer has sent away may answer that by closing its side, and reconnect.
+        let has_died = is_by_client && !self.plain.is_ending();
+        if let Some(mut gate) = self.gate.take() {
+            gate.end = if has_died { End::Closed } else { End::Lost };
+        }
     }
 
     fn is_negotiating(&self) -> bool {
