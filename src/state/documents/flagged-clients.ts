@@ -29,3 +29,9 @@ export const fragileClients = new Collection<ClientProcess[]>('fragile-clients')
 
 /** The virtual machines whose writes are held until the pool has space, by the ID of their peer. */
 export const waitingClients = new Collection<ClientProcess[]>('waiting-clients')
+
+/**
+ * The hosts that may still run a client which has lost the right to write over NBD with TLS, by the ID of
+ * the volume. The data process of the export adds them.
+ */
+export const barredHosts = new Collection<string[]>('nbd-barred')

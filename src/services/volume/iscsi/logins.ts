@@ -1,9 +1,10 @@
-// Reads which hosts may still hold writes for a volume (docs/internals/clients.md, rules C10 and C11). The
+// Reads which hosts may still hold writes for a volume (docs/internals/clients.md, rules C4, C5 and C7). The
 // data processes record that. The services for targets and hosts check it, and the operator can clear it.
 import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { Collection, writesPerCommandMax } from '../../../data/documents.ts'
 import type { ClusterState, HostAccess, IscsiTarget } from '../../../data/state.ts'
+import { barredHosts } from '../../../state/documents/flagged-clients.ts'
 import { targetOf } from '../../../state/exports/iscsi.ts'
 
 /** The initiators that have not logged out. The key is `VOLUME_ID/INITIATOR`. */
@@ -51,8 +52,8 @@ export class OpenLogins {
   }
 
   /**
-   * Forgets the logins of a host to the volumes that it cannot reach at present, and that it is the writer
-   * of any. A peer on which it still writes records that again. Idempotent.
+   * Forgets the logins of a host to the volumes that it cannot reach at present, that it is the writer
+   * of any, and that it is barred from any. A peer on which it still writes records that again. Idempotent.
    */
   async forget(name: string): Promise<void> {
     const batch = (state: ClusterState) => {
@@ -64,7 +65,18 @@ export class OpenLogins {
       }
       const logins = [...openLogins.all(state).keys()].filter(isOver)
       const written = [...nbdWriters.all(state)].filter(([, host]) => host === name)
+      const barred = [...barredHosts.all(state)].filter(([, hosts]) => hosts.includes(name))
+      const withoutHost = ([volume, hosts]: [string, string[]]) => {
+        const others = hosts.filter(host => host !== name)
+        return barredHosts.write(
+          state,
+          volume,
+          others.length > 0 ? others : undefined,
+          Number(volume),
+        )
+      }
       return [
+        ...barred.map(withoutHost),
         ...logins.map(key => openLogins.write(state, key, undefined)),
         ...written.map(([volume]) => nbdWriters.write(state, volume, undefined)),
       ].slice(0, writesPerCommandMax)
