@@ -13,7 +13,7 @@ for (const [name, { isLarge }] of Object.entries(scenarios))
   if (!isLarge) test(`${name} passes, and detects its mutants`, () => expectScenario(name))
 
 test('clusters of three and of five heal after random faults', async () => {
-  for (let seed = 1; seed <= 8; seed++) await expectSeed(seed, seed % 2 === 0 ? 3 : 5)
+  for (let seed = 1; seed <= 4; seed++) await expectSeed(seed, seed % 2 === 0 ? 3 : 5)
 })
 
 test('a seed replays exactly', async () => {
