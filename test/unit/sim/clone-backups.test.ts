@@ -60,6 +60,21 @@ function loseParts({ bucket }: Site, pattern: RegExp): void {
   for (const key of bucket.objects.keys()) if (pattern.test(key)) bucket.objects.delete(key)
 }
 
+test('only a restore under the original name gets the labels of its driver', () =>
+  simulate(async site => {
+    const { stage, cluster } = site
+    await setUp(site)
+    const params = { name: 'vm' }
+    const labels = { 'docker.name': 'My VM', team: 'shop' }
+    await stage.require(cluster, 'volume.label', { params, body: { labels } })
+    await backUp(site, 'vm')
+    await stage.require(cluster, 'volume.delete', { params, query: { purge: true } })
+    await site.world.settle()
+    for (const name of ['vm', 'copy']) await restore(site, name)
+    assert.equal(volumeOf(site, 'vm').labels, { 'docker.name': 'My VM' })
+    assert.equal(volumeOf(site, 'copy').labels, {})
+  }))
+
 test('a restore makes a clone while the image exists, and otherwise an equal volume', () =>
   simulate(async site => {
     await setUp(site)

@@ -18,6 +18,7 @@ import type { SiteContext } from '../jobs/job.ts'
 import { type Chain, linksOf } from './format/archive.ts'
 import { fullName, idOf, writerOf } from './format/layout.ts'
 import {
+  essentialSettings,
   labelAndScheduleCommands,
   restoredSettings,
   type SavedSettings,
@@ -110,7 +111,7 @@ export class Restores {
   }
 
   async #restoreAsNew(
-    { name, policy, encrypt, with_settings, dry_run }: NewRestore,
+    { name, policy, encrypt, with_settings, dry_run, prefix = null }: NewRestore,
     source: RestoreSource,
     chain: Chain,
     linking: Linking,
@@ -129,9 +130,9 @@ export class Restores {
     // The dry run of a rebuild has not created the policy, and must still report a missing cluster key.
     const key = await newKey(cluster, encrypt ?? wasEncrypted(chain))
     const saved = savedSettings(chain, with_settings === true)
-    // Without compression, the volume may not fit where the original did.
-    const essential: SavedSettings = saved.compressed ? { compressed: true } : {}
-    const settings = with_settings ? saved : essential
+    const settings = with_settings
+      ? saved
+      : essentialSettings(state, saved, { name, source, prefix })
     const chosen = choosePolicy(state, policy ?? settings.policy ?? null, name)
     const isCompressed = saved.compressed === true
     const block_size = blockSizeOf(chain) ?? 512
