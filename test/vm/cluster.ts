@@ -29,12 +29,14 @@ export interface GuestShape {
   ec?: string
   /** Further volumes, each as the arguments of `shoal volume create`, such as `big --size 1GiB`. */
   moreVolumes?: string[]
+  /** Further commands, each as the arguments of `shoal`. They run in this order, after the volumes exist. */
+  commands?: string[]
 }
 
 /** Creates a cluster with the volume `vol`, stops it and packs it. `program` is the CLI to use. */
 export async function makeCluster(shape: GuestShape, program = shoalPath): Promise<GuestCluster> {
   const shoal = (args: string[]) => runShoal(args, { program })
-  const { peers, disks, volumeSize = '384MiB', ec, moreVolumes = [] } = shape
+  const { peers, disks, volumeSize = '384MiB', ec, moreVolumes = [], commands = [] } = shape
   // A benchmark may set TMPDIR to /dev/shm, which a guest cannot see.
   const dir = mkdtempSync('/tmp/shoal-guest-')
   const demo = ['--dir', dir]
@@ -47,6 +49,8 @@ export async function makeCluster(shape: GuestShape, program = shoalPath): Promi
   results.push(await shoal(ec ? [...create, '--policy', 'ec'] : create))
   for (const volume of moreVolumes)
     results.push(await shoal(['volume', 'create', ...volume.split(' '), '--server', server]))
+  for (const command of commands)
+    results.push(await shoal([...command.split(' '), '--server', server]))
   succeeded(await shoal(['demo', 'down', ...demo, '--keep']))
   results.forEach(succeeded)
   const names = Array.from({ length: peers }, (_, index) => `p${index + 1}`)

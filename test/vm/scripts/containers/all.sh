@@ -2,7 +2,7 @@
 # peers under emulation takes minutes. A script that fails does not prevent the others.
 . "$SHOAL_ROOT/test/vm/scripts/containers/lib.sh"
 
-step "two peers"
+step "the peers"
 bring_up
 failed=
 for part in "$@"; do

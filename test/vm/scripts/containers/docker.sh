@@ -1,23 +1,9 @@
 # Debian's Docker engine with the volume plugin. Each peer has an engine of its own, one at a time.
 # all.sh runs this.
 . "$SHOAL_ROOT/test/vm/scripts/containers/lib.sh"
+. "$SHOAL_ROOT/test/vm/scripts/containers/engine.sh"
 
-docker() { /usr/bin/docker "$@"; }
 run() { docker run --network none -v PgData:/d "$@"; }
-
-# start_engine PEER
-start_engine() {
-  mkdir -p /run/docker
-  # Docker would overlook a link to the socket itself when it searches all plugins for a volume.
-  ln -sfn "$(dirname "$(plugin_of "$1")")" /run/docker/plugins
-  rm -f /run/docker.pid
-  dockerd --data-root "/var/lib/docker/$1" --iptables=false --ip-forward=false --ip-masq=false \
-    --bridge=none --storage-driver vfs --containerd /run/containerd/containerd.sock \
-    </dev/null >>/run/dockerd.log 2>&1 &
-  engine=$!
-  until_true 600 curl -sf --unix-socket /run/docker.sock http://docker/_ping || die "no engine"
-}
-stop_engine() { kill "-$1" $engine; wait $engine 2>/dev/null || true; }
 
 # The container appends to a file, and exits if a write fails.
 has_more_lines() { [ "$(wc -l <"$data/log")" -gt "$1" ]; }
@@ -25,13 +11,6 @@ expect_writing() {
   lines=$(cat "$data/log" 2>/dev/null | wc -l)
   until_true 300 has_more_lines $((lines + 1)) || die "the container does not write"
 }
-
-mkdir -p /var/lib/docker
-mount -t tmpfs tmpfs /var/lib/docker
-containerd --root /var/lib/docker/containerd </dev/null >/run/containerd.log 2>&1 &
-containerd=$! engine=
-trap 'kill $engine $containerd' EXIT
-until_true 300 test -S /run/containerd/containerd.sock || die "no containerd"
 
 step "a new volume receives the image's files and owner"
 start_engine p2

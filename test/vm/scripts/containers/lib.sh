@@ -1,4 +1,4 @@
-# Shared by the guest scripts that test mounts and container engines against two complete peers.
+# Shared by the guest scripts that test mounts and container engines against complete peers.
 # SHOAL_VM_PROGRAM: a directory with bin/shoal, as packed. SHOAL_VM_CLUSTER: a directory with
 # peers.tar. SHOAL_VM_ENGINES: the unpacked Debian packages of the engines.
 . "$SHOAL_ROOT/test/vm/scripts/common.sh"
@@ -48,7 +48,7 @@ kill_process() { kill -9 "$(sed 's/[^0-9].*//' "$cluster/$1/run/$2.pid" | head -
 is_healthy() { api "$1" /v1/volumes | grep -q '"state":"ok"'; }
 await_peer() { until_true 900 is_healthy "$1" || die "$1 does not become healthy"; }
 
-# Starts both peers, installs the engines, and builds a minimal root file system in /run/image.
+# Starts the peers, installs the engines, and builds a minimal root file system in /run/image.
 bring_up() {
   modprobe -a ublk_drv xfs
   mount -t cgroup2 cgroup2 /sys/fs/cgroup
@@ -60,14 +60,12 @@ bring_up() {
   mount --bind "$SHOAL_VM_KERNEL/lib/modules" /lib/modules
   cp -an "$SHOAL_VM_ENGINES/etc" /
   mkdir -p /var/lib/lxc
-  start_control p1
-  start_control p2
+  for peer in "$cluster"/p?; do start_control "${peer##*/}"; done
   mkdir -p /run/image/bin /run/image/proc /run/image/dev /run/image/sys /run/image/d
   cp /bin/busybox /run/image/bin/
   for tool in sh cat sleep stat sync; do ln -s busybox "/run/image/bin/$tool"; done
   echo seed >/run/image/d/seed
   chown 70:70 /run/image/d
   tar -C /run/image -cf /run/image.tar .
-  await_peer p1
-  await_peer p2
+  for peer in "$cluster"/p?; do await_peer "${peer##*/}"; done
 }
