@@ -10,7 +10,7 @@ import type { ApiClient } from '../../../src/api/client.ts'
 import type { Reply } from '../../../src/api/contract.ts'
 import { stopPeer } from '../../../src/clients/demo/peer-process.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
-import { apiOf } from '../cluster/api.ts'
+import { apiOf, createPolicy } from '../cluster/api.ts'
 import { tool } from '../cluster/demo-cluster.ts'
 import type { Site } from '../cluster/site.ts'
 import { sampleDisk } from '../disk-image.ts'
@@ -113,7 +113,7 @@ export const scenarios: Record<string, Scenario> = {
   },
   'convert to another policy': async (site, name) => {
     const params = { name }
-    await site.run(`policy create ${name} --replicas 3 --pg-count 4`)
+    await createPolicy(site.api, name, { copies: 3, pg_count: 4 })
     await site.run(`volume create ${name} --size 1MiB`)
     const body = { policy: name, dry_run: false }
     await until('room for the move', () =>
