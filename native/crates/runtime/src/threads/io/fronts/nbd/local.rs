@@ -9,7 +9,9 @@ use shoal_nbd::{Export, ExportEntry, Exports, LookupError};
 use shoal_types::VolumeId;
 
 use super::{ExportDirectory, ExportTarget};
-use crate::clients::{Admission, Client, LocalClients, Pass, Process, Protocol, Refusal};
+use crate::clients::{
+    Admission, Client, LocalClients, Pass, Process, Protocol, Refusal, has_exited,
+};
 
 /// The IDs of the exports through which a volume is served, without those of transfers, and whom they
 /// admit.
@@ -31,6 +33,8 @@ pub struct Access {
     volume: VolumeId,
     pass: Pass,
     writing: Writing,
+    /// The connection, if it keeps the right to write after its process has exited (rule C5).
+    socket: Weak<OwnedFd>,
 }
 
 enum Writing {
@@ -89,8 +93,11 @@ impl LocalVisitor {
             Admission::Deferred => return Err(LookupError::Refused),
         };
         let resumed = self.clients.resume_writing(&pass, self.writer(target.volume).process);
-        let writing = resumed.map_or(Writing::NotYet, |pass| self.writing(pass));
-        Ok(Some(Access { volume: target.volume, pass, writing }))
+        // A process that has exited by now has not opened the export, and its successor is unknown.
+        let socket = if has_exited(self.process) { Weak::new() } else { self.socket.clone() };
+        let writing = resumed.map(|pass| Writing::Begun(pass.extend_to(socket.clone())));
+        let writing = writing.unwrap_or(Writing::NotYet);
+        Ok(Some(Access { volume: target.volume, pass, writing, socket }))
     }
 
     /// Returns whether a connection may write. Its first write decides that (rule C5). A process that is
@@ -103,14 +110,11 @@ impl LocalVisitor {
                 Writing::Refused
             } else {
                 let program = self.writer(access.volume).process;
-                self.writing(self.clients.begin_writing(&access.pass, program))
+                let pass = self.clients.begin_writing(&access.pass, program);
+                Writing::Begun(pass.extend_to(access.socket.clone()))
             };
         }
         access.is_writing()
-    }
-
-    fn writing(&self, pass: Pass) -> Writing {
-        Writing::Begun(pass.extend_to(self.socket.clone()))
     }
 
     /// Returns the client under whose name this one writes to a volume.
