@@ -2,6 +2,7 @@
 // of the REST API: `off` fences a peer's attachments, and `on` attaches the volumes again.
 import { parseArgs } from 'node:util'
 import { ApiClient } from '../api/client.ts'
+import { sleep, systemClock } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import { resolveServer } from './server-address.ts'
 
@@ -16,6 +17,10 @@ export const fenceParameters = {
   },
   token_file: { short: 'p', text: 'The file with the token for an https server.' },
   ca_file: { short: 'c', text: 'The CA certificate with which to verify an https server.' },
+  delay: {
+    short: 'f',
+    text: 'Seconds to wait before fencing. Of two nodes that fence each other, the faster one survives.',
+  },
   power_timeout: {
     short: 'g',
     text: 'Seconds to wait for a fence to take effect; 0 or none is 50.',
@@ -24,7 +29,7 @@ export const fenceParameters = {
 
 /** The agent's actions, with their descriptions. */
 export const fenceActions = {
-  off: 'Fence the peer from each volume, and wait until none of its writes can take effect.',
+  off: 'Fence the peer from each volume, and wait until none of its writes can take effect. It fails on a peer that has been fenced itself.',
   on: 'Attach each volume on this peer, and first detach its device if that is fenced.',
   status: 'Exit with 0 if the peer may still write to one of the volumes, and otherwise with 2.',
   list: 'Print the names of all peers.',
@@ -92,6 +97,7 @@ async function perform(values: Values): Promise<number> {
   if (action === 'metadata') return print(metadata())
   const volumes = required(values, 'volumes').split(/\s*,\s*/)
   const seconds = Number(values.power_timeout ?? 0) || defaultTimeoutSeconds
+  const delaySeconds = delayOf(values)
   if (action === 'validate-all') return exitCodes.ok
   const server = {
     server: values.server ?? process.env.SHOAL_SERVER,
@@ -104,9 +110,33 @@ async function perform(values: Values): Promise<number> {
   const peer = required(values, 'plug')
   if (action === 'status') return status(api, volumes, peer)
   if (action === 'on') return unfence(api, volumes, peer)
-  const body = { peer, if_attached: true, timeout_ms: Math.round(seconds * 1000) }
-  await Promise.all(volumes.map(name => api.call('volume.fence', { params: { name }, body })))
+  await sleep(delaySeconds * 1000)
+  // The daemon behind an https address need not be that of this node.
+  const isLocal = !server.server?.startsWith('https:')
+  const by = isLocal ? (await api.call('cluster.show')).peer : undefined
+  const deadlineMs = systemClock.monotonicMs() + seconds * 1000
+  await firstThenOthers(volumes, name => {
+    const timeout_ms = Math.max(0, Math.round(deadlineMs - systemClock.monotonicMs()))
+    const body = { peer, ...(by && { by }), if_attached: true, timeout_ms }
+    return api.call('volume.fence', { params: { name }, body })
+  })
   return exitCodes.ok
+}
+
+/** The first volume by name decides a race, so that two nodes cannot each win some of the volumes. */
+async function firstThenOthers(
+  volumes: string[],
+  fence: (volume: string) => Promise<unknown>,
+): Promise<void> {
+  const [first, ...others] = volumes.toSorted()
+  await fence(first!)
+  await Promise.all(others.map(fence))
+}
+
+function delayOf({ delay }: Values): number {
+  const text = delay?.trim() || '0'
+  if (/^\d{1,4}(\.\d+)?$/.test(text)) return Number(text)
+  throw new ShoalError('usage', `the delay must be a number of seconds below 10000, not ${text}`)
 }
 
 function required(values: Values, name: Name): string {

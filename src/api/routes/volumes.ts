@@ -180,6 +180,9 @@ export const volumeRoutes = {
           false,
         ),
         timeout_ms: Default(Type.Integer({ minimum: 0, maximum: 3_600_000 }), 30_000),
+        by: Type.Optional(
+          Type.String({ description: 'fail if this peer has itself been fenced from the volume' }),
+        ),
       }),
       reply: VolumeSchema,
     },

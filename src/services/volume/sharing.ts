@@ -15,6 +15,8 @@ export interface FenceRequest {
   /** Succeed if the peer has no attachment, for example because it was fenced automatically. */
   if_attached: boolean
   timeout_ms: number
+  /** The peer on whose behalf the fence is requested. It must not have been fenced itself. */
+  by?: string
 }
 
 /**
@@ -35,7 +37,8 @@ export function checkSharing(state: ClusterState, volume: VolumeRecord, shared: 
 /**
  * Ends the attachment of one peer by force, and resolves once none of its writes can land any more.
  * A fence that has already begun is awaited.
- * @throws ShoalError `conflict` if the peer has no attachment; `timeout` if writes may still land.
+ * @throws ShoalError `conflict` if the peer has no attachment, or the requesting peer has been fenced;
+ *   `timeout` if writes may still land.
  */
 export async function fence(
   cluster: ClusterPort,
@@ -46,7 +49,8 @@ export async function fence(
   const found = findVolume(first, name)
   const { id } = found
   const peer = findPeer(first, request.peer)
-  const wasAttached = await endAttachment(cluster, id, peer.id)
+  const by = request.by === undefined ? undefined : findPeer(first, request.by)
+  const wasAttached = await endAttachment(cluster, id, peer.id, by?.id)
   const volume = (await cluster.state()).volumes.find(one => one.id === id)
   const begun = volume ? [...volume.fencing, ...(volume.shared ? volume.fenced : [])] : []
   if (!wasAttached && !request.if_attached && !begun.some(one => one.peer === peer.id)) {
@@ -89,16 +93,33 @@ export async function awaitFences(
 }
 
 /**
- * Ends the attachment of a volume on `peer`, and returns whether there was one.
+ * Ends the attachment of a volume on `peer`, and returns whether there was one. The peer `by` is checked in
+ * the same transaction, so of two peers that fence each other only one succeeds.
  */
-async function endAttachment(cluster: ClusterPort, volume: number, peer: number): Promise<boolean> {
+async function endAttachment(
+  cluster: ClusterPort,
+  volume: number,
+  peer: number,
+  by: number | undefined,
+): Promise<boolean> {
   const applied = await cluster.change(state => {
     const record = volumeWithId(state, volume)
+    if (record && by !== undefined && by !== peer) refuseIfFenced(state, record, by)
     const generation = record && attachmentOn(record, peer)?.generation
     if (generation === undefined) return []
     return { type: 'fence_attachment', volume, generation, reason: 'ordered', head_epoch: null }
   })
   return applied !== null
+}
+
+function refuseIfFenced(state: ClusterState, volume: VolumeRecord, peer: number): void {
+  const isListed = [...volume.fencing, ...volume.fenced].some(one => one.peer === peer)
+  if (!isListed || attachmentOn(volume, peer)) return
+  const name = peerName(state, peer)
+  throw new ShoalError('conflict', `${name} has itself been fenced from ${volume.name}`, {
+    why: 'a peer that has been fenced may not fence another, or none would be left',
+    next: `restart ${name}, or unmount the volume there and run: shoal detach ${volume.name}`,
+  })
 }
 
 function attachedPeers(state: ClusterState, volume: VolumeRecord): string {
