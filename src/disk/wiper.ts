@@ -6,8 +6,10 @@ import type { Loop, Loops } from '../common/loop.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { DocumentWrite } from '../data/command.ts'
 import { writesPerCommandMax } from '../data/documents.ts'
-import type { ClusterState, VolumeRecord } from '../data/state.ts'
+import type { ClusterState } from '../data/state.ts'
+import { dueSourceWipes, sourceWipes } from '../state/documents/source-wipes.ts'
 import { type DiskWipe, type Wipe, wipeOf, wipes, wipingVolumes } from '../state/documents/wipes.ts'
+import { volumeWithId } from '../state/lookups.ts'
 
 const passMs = 1_000
 /** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
@@ -15,9 +17,22 @@ const stateAgeMsMax = 60_000
 /** Progress is recorded in steps of this many percent, because each is a change of the cluster state. */
 const stepPercent = 5
 
-/** What one disk has reported about the wipe that precedes `key`. */
+/** A wipe of the layers of `volume` that are older than `root`. */
+interface RunningWipe {
+  /** Tells it from the earlier and later wipes of that volume. */
+  id: string
+  volume: number
+  root: number
+  /** Whether all members have deleted those layers. Until then, a resync could copy them to another disk. */
+  isPurged: boolean
+  disks: Record<string, DiskWipe>
+  advance: (disks: Record<string, DiskWipe>) => DocumentWrite
+  finish: () => DocumentWrite
+}
+
+/** What one disk has reported about the wipe with the ID `wipe`. */
 interface Report {
-  key: string | null
+  wipe: string
   disk: number
   progress: DiskWipe
 }
@@ -44,22 +59,20 @@ export class DiskWiper {
   /** Returns whether any wipe is running. */
   async #pass(): Promise<boolean> {
     const state = await this.#cluster.state(stateAgeMsMax)
-    const wiping = wipingVolumes(state)
-    const reports: [volume: number, Report][] = []
+    const running = runningWipes(state)
+    const reports: Report[] = []
     for (const { id, peer } of state.disks)
-      if (peer === this.#selfId()) reports.push(...(await this.#order(state, id, wiping)))
+      if (peer === this.#selfId()) reports.push(...(await this.#order(id, running)))
     const writes = (current: ClusterState) => writesFor(current, reports)
-    if (wiping.length > 0 && writes(state).length > 0) await this.#cluster.change(writes)
-    return wiping.length > 0
+    if (running.length > 0 && writes(state).length > 0) await this.#cluster.change(writes)
+    return running.length > 0
   }
 
-  async #order(state: ClusterState, disk: number, wiping: VolumeRecord[]) {
-    const wanted = wiping.filter(
-      volume => isPurged(volume) && wipeOf(state, volume)!.disks?.[disk]?.percent !== 100,
-    )
+  async #order(disk: number, running: RunningWipe[]): Promise<Report[]> {
+    const wanted = running.filter(one => one.isPurged && one.disks[disk]?.percent !== 100)
     if (wanted.length > 0) this.#ordered.add(disk)
     else if (!this.#ordered.delete(disk)) return []
-    const roots = wanted.map((volume): [number, number] => [volume.id, rootOf(volume)])
+    const roots = wanted.map(({ volume, root }): [number, number] => [volume, root])
     const all = await this.#cluster.data
       .request('disk.wipe', { disk_id: disk, roots })
       .catch(thrown => {
@@ -67,35 +80,50 @@ export class DiskWiper {
         if (thrown instanceof ShoalError && thrown.code === 'not_found') return []
         throw thrown
       })
-    return all.map(({ percent, lacks_space }, at): [number, Report] => {
-      const volume = wanted[at]!
+    return all.map(({ percent, lacks_space }, at) => {
       const progress = { percent: percent - (percent % stepPercent), lacks_space }
-      return [volume.id, { key: wipeOf(state, volume)!.key, disk, progress }]
+      return { wipe: wanted[at]!.id, disk, progress }
     })
   }
 }
 
-function rootOf({ tree }: VolumeRecord): number {
-  return Math.min(...tree.layers.map(layer => layer.id))
-}
-
-/** Whether all members have deleted the old layers. Until then, a resync could copy them to another disk. */
-function isPurged(volume: VolumeRecord): boolean {
-  return volume.tree.dropped.every(layer => layer.id > rootOf(volume))
+function runningWipes(state: ClusterState): RunningWipe[] {
+  const afterNewKey = wipingVolumes(state).map((volume): RunningWipe => {
+    const old = wipeOf(state, volume)!
+    const root = Math.min(...volume.tree.layers.map(layer => layer.id))
+    const write = (next: Wipe) => wipes.write(state, `${volume.id}`, next, volume.id)
+    return {
+      id: `${volume.id} ${old.key}`,
+      volume: volume.id,
+      root,
+      isPurged: volume.tree.dropped.every(layer => layer.id > root),
+      disks: old.disks ?? {},
+      advance: disks => write({ ...old, disks }),
+      finish: () => write({ key: old.key, state: 'done' }),
+    }
+  })
+  const afterPurge = dueSourceWipes(state).map(
+    ({ id, name, disks = {} }): RunningWipe => ({
+      id: `${id} purged`,
+      volume: id,
+      root: Number.MAX_SAFE_INTEGER,
+      isPurged: !volumeWithId(state, id),
+      disks,
+      advance: next => sourceWipes.write(state, `${id}`, { name, disks: next }),
+      finish: () => sourceWipes.write(state, `${id}`, undefined),
+    }),
+  )
+  return [...afterNewKey, ...afterPurge]
 }
 
 /** Returns the writes that record the reports, and that end each wipe which all disks have finished. */
-function writesFor(state: ClusterState, reports: [volume: number, Report][]): DocumentWrite[] {
-  const byVolume = Map.groupBy(reports, ([volume]) => volume)
-  const writes = wipingVolumes(state).flatMap(volume => {
-    const old = wipeOf(state, volume)!
-    const disks = { ...old.disks }
-    for (const [, { key, disk, progress }] of byVolume.get(volume.id) ?? [])
-      if (key === old.key) disks[disk] = progress
-    const isDone = state.disks.every(({ id }) => disks[id]?.percent === 100)
-    if (!isDone && isDeepStrictEqual(disks, old.disks ?? {})) return []
-    const next: Wipe = isDone ? { key: old.key, state: 'done' } : { ...old, disks }
-    return wipes.write(state, `${volume.id}`, next, volume.id)
+function writesFor(state: ClusterState, reports: Report[]): DocumentWrite[] {
+  const byWipe = Map.groupBy(reports, one => one.wipe)
+  const writes = runningWipes(state).flatMap(wipe => {
+    const disks = { ...wipe.disks }
+    for (const { disk, progress } of byWipe.get(wipe.id) ?? []) disks[disk] = progress
+    if (state.disks.every(({ id }) => disks[id]?.percent === 100)) return wipe.finish()
+    return isDeepStrictEqual(disks, wipe.disks) ? [] : wipe.advance(disks)
   })
   return writes.slice(0, writesPerCommandMax)
 }

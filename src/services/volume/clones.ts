@@ -12,10 +12,12 @@ import type { Caller } from '../../common/roles.ts'
 import { pickSettings } from '../../common/settings/table.ts'
 import { type VolumeSettings, volumeSettings } from '../../common/settings/volume.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import { writeCommands } from '../../data/documents.ts'
 import type { ClusterState, VolumeRecord } from '../../data/state.ts'
 import { isEncrypted } from '../../data/state.ts'
 import { volumeNamed } from '../../data/state-delta.ts'
 import { projectLookup, projectPolicyOf } from '../../state/documents/projects.ts'
+import { expectSourceWipes } from '../../state/documents/source-wipes.ts'
 import { newKey } from '../../state/keys.ts'
 import { findSnapshot, findVolume, parentOf } from '../../state/lookups.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
@@ -131,7 +133,9 @@ export class Clones {
       const fields = { volume: volume.id, snapshot: snapshot.id, policy, names, labels, options }
       const command = { type: 'clone_snapshot', ...fields } as const
       const size_bytes = request.size ?? snapshot.size_bytes
-      return { command, size_bytes, policy, settings: withLimitsOf(volume, request) }
+      const wipes = options.key ? expectSourceWipes(state, volume, options.key.id) : []
+      const settings = withLimitsOf(volume, request)
+      return { command, size_bytes, policy, settings, completion: () => writeCommands(wipes) }
     })
     return volumeViews(state, this.#init.presenceOf, undefined, volumes)
   }

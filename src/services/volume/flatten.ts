@@ -7,7 +7,9 @@ import { formatSize } from '../../common/units.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Observations } from '../../data/presence.ts'
 import { type ClusterState, policyById, type VolumeRecord } from '../../data/state.ts'
-import type { Commit } from '../../data/transaction.ts'
+import type { Commit, Write } from '../../data/transaction.ts'
+import { expectSourceWipes } from '../../state/documents/source-wipes.ts'
+import { keyIdOf } from '../../state/documents/wipes.ts'
 import {
   findVolume,
   type OwnedSnapshot,
@@ -70,11 +72,12 @@ export class Flattens {
     if (isNew && !force && space && space.needed > space.available) throw doesNotFit(name, space)
     if (isDryRun) return { state, volume, space }
     return this.#cluster.change(now => {
-      const { id, parent } = findVolume(now, name)
+      const clone = findVolume(now, name)
+      const { id, parent } = clone
       const starter = { peer: this.#sources.selfId()!, prefix, isNew: !parent?.is_flattening }
       const { task, writes } = trackRewrite(now, { volume: id, goal: 'flat' }, starter)
       return {
-        writes: [{ type: 'flatten_volume', volume: id }, ...writes],
+        writes: [{ type: 'flatten_volume', volume: id }, ...writes, ...wipesOfSources(now, clone)],
         reply: ({ state }: Commit) => ({ state, volume: findVolume(state, name), space, task }),
       }
     })
@@ -101,6 +104,12 @@ export class Flattens {
     const needed = Math.max(0, Math.min(rows, holes, ancestors[0]!.snapshot.size_bytes))
     return { needed, available }
   }
+}
+
+/** A flatten ends the link to the sources, so it records their wipes if an earlier release made the clone. */
+function wipesOfSources(state: ClusterState, clone: VolumeRecord): Write[] {
+  const [parent, key] = [parentOf(state, clone), keyIdOf(clone.encryption)]
+  return parent && key !== null ? expectSourceWipes(state, parent.volume, key) : []
 }
 
 function ancestorsOf(state: ClusterState, volume: VolumeRecord): OwnedSnapshot[] {

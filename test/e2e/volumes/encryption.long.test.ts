@@ -106,6 +106,23 @@ test('a clone reports that its inherited data is not encrypted', async () => {
   assert.is(parent!.unencrypted, false)
 })
 
+test('the purge of its source overwrites what an encrypted clone has inherited', async () => {
+  const secret = patternOf(0x5b)
+  await run('volume', 'create', 'payroll', '--size', '8MiB')
+  const body = { volume: 'payroll', kind: 'nbd' } as const
+  await qemuIo((await api().call('export.create', { body })).uri, 'write -P 0x5b 0 1M')
+  await run('export', 'delete', 'payroll')
+  await run('volume', 'clone', 'payroll', 'safe', '--encrypt')
+  await run('volume', 'flatten', 'safe', '--wait')
+  assert.ok(filesWith(demo.dir, secret).length > 0)
+  await run('volume', 'delete', 'payroll', '--purge', '--confirm', 'payroll')
+  const isWiping = async () =>
+    (await api().call('task.list')).some(one => one.id.startsWith('convert-payroll~'))
+  await until('the wipe', isWiping)
+  await until('its end', async () => !(await isWiping()))
+  assert.equal(filesWith(demo.dir, secret), [])
+})
+
 test('neither an encrypted nor a thick volume can be compressed', async () => {
   const thick = { params: { name: 'image' }, body: { thick: true } }
   await api().call('volume.set', thick)

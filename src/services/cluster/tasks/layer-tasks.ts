@@ -8,7 +8,8 @@ import {
   snapshotObstacle,
   waitingVolumes,
 } from '../../../state/documents/pending-conversions.ts'
-import { wipeOf, wipingVolumes } from '../../../state/documents/wipes.ts'
+import { dueSourceWipes } from '../../../state/documents/source-wipes.ts'
+import { type Wipe, wipeOf, wipingVolumes } from '../../../state/documents/wipes.ts'
 import { allSweeps, countMerges, describeStall, type Sweep, sweepsOf } from '../sweeps.ts'
 import type { TaskView } from './task-view.ts'
 
@@ -26,6 +27,9 @@ export function layerTasks(state: ClusterState): TaskView[] {
     ...allSweeps(state).map(sweep => viewOf(sweep, sweepProgress(state, sweep))),
     ...waitingVolumes(state).map(volume => change(volume, waitingProgress(state, volume))),
     ...volumesWithWipeTask(state).map(volume => change(volume, wipeProgress(state, volume))),
+    ...dueSourceWipes(state).map(wipe =>
+      taskOf(wipe.task, 'convert', `${wipe.name} (deleted)`, progressOnDisks(state, wipe)),
+    ),
   ]
 }
 
@@ -43,7 +47,10 @@ export function copyProgress(state: ClusterState, volume: VolumeRecord): LayerPr
 
 /** Returns the progress of a volume's wipe, which must be due. */
 export function wipeProgress(state: ClusterState, volume: VolumeRecord): LayerProgress {
-  const { disks = {} } = wipeOf(state, volume)!
+  return progressOnDisks(state, wipeOf(state, volume)!)
+}
+
+function progressOnDisks(state: ClusterState, { disks = {} }: Pick<Wipe, 'disks'>): LayerProgress {
   const left = state.disks.map(disk => disk.id).filter(id => disks[id]?.percent !== 100)
   const down = left.find(id => downDisks(state).has(id))
   const full = left.find(id => disks[id]?.lacks_space)
@@ -82,6 +89,15 @@ function conditionOf(state: ClusterState, sweep: Sweep): [string, string] {
 
 function viewOf(
   { id, kind, volume }: Pick<Sweep, 'id' | 'kind' | 'volume'>,
+  progress: LayerProgress,
+): TaskView {
+  return taskOf(id, kind, `${volume.name}${isActive(volume) ? '' : ' (deleted)'}`, progress)
+}
+
+function taskOf(
+  id: string,
+  kind: Sweep['kind'],
+  subject: string,
   { state, done, message }: LayerProgress,
 ): TaskView {
   return {
@@ -91,7 +107,7 @@ function viewOf(
     done,
     total: 100,
     unit: 'percent',
-    message: `${volume.name}${isActive(volume) ? '' : ' (deleted)'}: ${message}`,
+    message: `${subject}: ${message}`,
     rate: null,
     eta_seconds: null,
     members_left: null,

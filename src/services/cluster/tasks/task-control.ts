@@ -21,6 +21,7 @@ import {
   pendingConversions,
   waitingVolumes,
 } from '../../../state/documents/pending-conversions.ts'
+import { dueSourceWipes, sourceWipes } from '../../../state/documents/source-wipes.ts'
 import { taskName } from '../../../state/documents/tasks.ts'
 import { orderWipe } from '../../../state/documents/wipes.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
@@ -156,6 +157,13 @@ export class TaskControl {
       return {
         effect: `${wiping.name} keeps its new key, but its old blocks stay readable on the disks`,
         run: () => this.#cluster.change(now => orderWipe(now, wiping.id, 'cancelled')),
+      }
+    }
+    const purged = dueSourceWipes(state).find(one => one.task === task.id)
+    if (purged) {
+      return {
+        effect: `the blocks of the purged volume ${purged.name} stay readable on the disks`,
+        run: () => this.#cluster.change(sourceWipes.edit(`${purged.id}`, () => undefined)),
       }
     }
     const sweep = allSweeps(state).find(one => one.id === task.id)
