@@ -11,6 +11,7 @@ import {
   revision,
   SummarySchema,
 } from '../../services/protection/mirrors/schemas.ts'
+import { LabelsSchema } from '../../services/volume/schemas.ts'
 import { define } from '../route.ts'
 import { Interval } from './mirrors.ts'
 import { Encrypt, Flag, Model, Name, Nullable, OrNull, Secret, Strict } from './schemas.ts'
@@ -119,6 +120,7 @@ export const replicaRoutes = {
           pattern: '^mirror-[0-9]{8}-[0-9]{6}-[0-9a-f]{4}$',
           description: 'the name that the snapshots have at the sender',
         }),
+        labels: Type.Optional(Type.Array(LabelsSchema, { maxItems: 256 })),
       }),
       reply: ReplicaReportSchema,
     },

@@ -118,6 +118,27 @@ test('the quota of a mirror token counts the recovery points', async () => {
   await b.api.call('token.revoke', { params: { name: 'small' } })
 })
 
+test('a transfer stops when it exceeds the quota, and continues without that', async () => {
+  await a.run('volume create large --size 64MiB')
+  const content = noise(7, 64 * MiB)
+  await a.write('large', Buffer.alloc(64 * MiB), 0, content)
+  await a.run('mirror create slow large --to far --every 1d --limit 1MiB')
+  await until(
+    'the transfer',
+    async () => (await b.api.call('volume.show', { params: { name: 'large' } })).used! > 0,
+  )
+  await b.run('token create small --role mirror --prefix large --quota 1MiB')
+  await a.untilMirror('slow', 'the refusal', one =>
+    /quota of token small/.test(JSON.stringify(one.error)),
+  )
+  assert.equal(await b.snapshotsOf('large'), [])
+  await b.api.call('token.revoke', { params: { name: 'small' } })
+  await a.run('mirror set slow --limit none')
+  await a.untilMirror('slow', 'the first point', one => one.state === 'ok')
+  await b.assertContent(`large@${(await b.snapshotsOf('large'))[0]}`, content)
+  for (const site of [a, b]) await site.api.call('mirror.delete', { params: { name: 'slow' } })
+})
+
 test('the base and the source cannot be deleted, and a resize arrives', async () => {
   const base = await a.sync('m')
   assert.match(

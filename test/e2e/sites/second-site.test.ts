@@ -13,6 +13,7 @@ import { manifestKey, timeIn } from '../../../src/services/protection/backups/fo
 import { before } from '../../helpers/before.ts'
 import { createVolume } from '../../helpers/cluster/api.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
+import { filesWith } from '../../helpers/cluster/plaintext.ts'
 import { noise, Site } from '../../helpers/cluster/site.ts'
 import { waitForStateBackups } from '../../helpers/cluster/state-backups.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
@@ -76,6 +77,21 @@ test('a mirror sends a group, and then only its changes', async () => {
   assert.match(String(refusal), 'volume db is reserved by mirror m')
 })
 
+test('a point brings the labels along, except those of drivers and those set at the destination', async () => {
+  const labelsAtB = async () =>
+    (await b.api.call('volume.show', { params: { name: 'log' } })).labels
+  const label = (site: Site, labels: Record<string, string | null>) =>
+    site.api.call('volume.label', { params: { name: 'log' }, body: { labels } })
+  const earlier = await labelsAtB()
+  await label(b, { site: 'b' })
+  await label(a, { tier: 'gold', old: '', site: 'a', 'csi.name': 'pvc' })
+  await a.sync('m')
+  assert.equal(await labelsAtB(), { ...earlier, old: '', site: 'b', tier: 'gold' })
+  await label(a, { tier: 'silver', old: null, 'csi.name': null })
+  await a.sync('m')
+  assert.equal(await labelsAtB(), { ...earlier, site: 'b', tier: 'silver' })
+})
+
 test('a planned switch-over loses nothing, and reverses the direction', async () => {
   await a.write('db', image, 0, noise(3, 4096))
   await a.api.call('mirror.demote', { params })
@@ -136,6 +152,24 @@ test('the golden backup is restored, and a new manifest has the golden layout', 
     layoutOf(text).replace(/"0{12}-000000800000-\d+"/, 'PART'),
     layoutOf(golden).replace('\n}', `${added}${lists}\n}`),
   )
+})
+
+test("a project's target loses the configuration of the cluster, and never gets it again", async () => {
+  const directory = join(a.dir, 'own')
+  mkdirSync(directory)
+  await a.run(`backup target add own file://${directory} --no-encrypt`)
+  await createVolume(a.api, 'lab-db', MiB)
+  await createVolume(a.api, 'rival-db', MiB)
+  const saved = () => filesWith(directory, '"document"')
+  const ofCluster = () => filesWith(directory, 'rival-db')
+  await a.backUp('lab-db', 'own')
+  await until('the whole configuration', async () => ofCluster().length > 0)
+  await a.run('project create lab --target own')
+  await until('the excerpt', async () => saved().length === 1 && ofCluster().length === 0)
+  await a.run('project set lab --target none')
+  await a.backUp('lab-db', 'own')
+  await until('the next one', async () => saved().length > 1)
+  assert.equal(ofCluster(), [])
 })
 
 test('the backups of two clusters under one name are not confused', async () => {

@@ -2,6 +2,7 @@
 // answers them, and the daemon implements the client on top of the remote API.
 
 import type { Static } from 'typebox'
+import type { Labels } from '../../../common/labels.ts'
 import { systemRandom } from '../../../common/random.ts'
 import type { MirrorSummary } from '../../../data/command.ts'
 import type { MirrorRecord, RecoveryPoint } from '../../../data/state.ts'
@@ -66,6 +67,8 @@ export interface CommitRequest {
   key: string
   revision: number
   name: string
+  /** The labels of each volume. */
+  labels?: Labels[]
 }
 
 /** One peer of the other cluster. Every method throws the `ShoalError` of that peer. */

@@ -1,18 +1,22 @@
 // Applies the quota of a mirror token to the space that its secondaries use, recovery points included.
-// The state machine knows only the sizes of the volumes, so the receiver measures the rest before it
-// accepts a point. The quota can be exceeded by what arrives until the next measurement.
+// The state machine knows only the sizes of the volumes, so the receiver measures the rest before and
+// during each transfer. The quota can be exceeded by what arrives until the next measurement.
 import { ShoalError } from '../../../common/errors.ts'
+import { whileTicking } from '../../../common/ticking.ts'
 import { formatSize } from '../../../common/units.ts'
 import { type ClusterState, isActive, type MirrorRecord } from '../../../data/state.ts'
 import { volumeById } from '../../../state/sites.ts'
 import { measureVolumes } from '../../volume/usage.ts'
 import type { SiteContext } from '../jobs/job.ts'
+import { findByKey } from './points.ts'
 
 /**
  * How long all mirrors of a prefix share one measurement of their space, which has to query each
  * volume.
  */
 const measurementMs = 10_000
+/** The time between two checks of a running transfer. */
+const checkMs = 2_000
 
 /**
  * Enforces the quota of mirror tokens on the received recovery points. It keeps the latest
@@ -43,6 +47,25 @@ export class PointQuota {
         next: `at cluster ${state.name}, delete old points with shoal snapshot delete, or replace the token with a larger one`,
       })
     }
+  }
+
+  /**
+   * Runs a transfer of the mirror with this key, and aborts `stop` once its quota is used up.
+   * @throws ShoalError `no_space` in that case; otherwise what `work` throws.
+   */
+  async during(key: string, stop: AbortController, work: () => Promise<void>): Promise<void> {
+    let refusal: ShoalError | undefined
+    const check = async () => {
+      const state = await this.#context.cluster.state()
+      await this.check(state, findByKey(state, key)).catch(thrown => {
+        if (!(thrown instanceof ShoalError && thrown.code === 'no_space')) throw thrown
+        refusal = thrown
+        stop.abort(thrown)
+      })
+    }
+    await whileTicking(checkMs, check, work).catch(thrown => {
+      throw refusal ?? thrown
+    })
   }
 
   /**

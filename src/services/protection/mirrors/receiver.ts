@@ -19,6 +19,7 @@ import { readIndexUsage, refuseFullIndex } from '../../volume/snapshots/space.ts
 import { checkSize, choosePolicy, refuseTaken } from '../../volume/volumes.ts'
 import type { Channels } from '../jobs/channels.ts'
 import { jobExport, type SiteContext, whileOpen } from '../jobs/job.ts'
+import { acceptLabels } from './labels.ts'
 import { defaultRetention } from './mirror-view.ts'
 import {
   type BeginReply,
@@ -129,8 +130,8 @@ export class Receiver {
     const usages = await readIndexUsage(cluster)
     for (const policy of new Set(mirror.volumes.map(id => volumeById(state, id).policy)))
       refuseFullIndex(state, policy, usages)
-    // A point that has begun may finish. Its own data could otherwise block it permanently.
-    if (mirror.state.incoming?.point.id !== request.point.id) await this.#quota.check(state, mirror)
+    // A new point drops the data of an unfinished one, which may be all that exceeds the quota.
+    if (!mirror.state.incoming) await this.#quota.check(state, mirror)
     // This comes first, so that every report with the new revision names the successor.
     if (successor) await recordPartner(cluster, mirror, successor)
     let { revision } = request
@@ -150,12 +151,15 @@ export class Receiver {
 
   /** Offers the channel for the stream of one volume. */
   async open(receipt: Receipt, watch: CallerWatch): Promise<ChannelOffer> {
-    incomingOf((await this.#unpaused(receipt.key)).mirror, receipt.revision)
+    const { state, mirror } = await this.#unpaused(receipt.key)
+    incomingOf(mirror, receipt.revision)
+    await this.#quota.check(state, mirror)
     return this.#channels.offer(watch, async transfer => {
       const stop = new AbortController()
       this.#running.set(stop, receipt)
+      const receive = () => this.#receive(receipt, transfer, stop.signal)
       try {
-        await whileOpen(transfer, stop.signal, () => this.#receive(receipt, transfer, stop.signal))
+        await this.#quota.during(receipt.key, stop, () => whileOpen(transfer, stop.signal, receive))
       } finally {
         this.#running.delete(stop)
       }
@@ -164,7 +168,7 @@ export class Receiver {
 
   /** Makes a point visible whose volumes are all complete, and reports this side. */
   async commit(
-    { key, revision, name }: CommitRequest,
+    { key, revision, name, labels }: CommitRequest,
     signal: AbortSignal,
   ): Promise<ReplicaReport> {
     const { cluster } = this.#context
@@ -174,6 +178,7 @@ export class Receiver {
     const commit = stepOf(mirror, { step: 'commit', revision, name })
     await cluster.change([expectNoLoss(state, mirror.volumes), commit])
     if (!(await awaitPoint(this.#context, mirror, point.id, signal))) throw supersededError()
+    if (labels) await cluster.change(now => acceptLabels(now, findByKey(now, key), labels))
     return reportOf(await cluster.state(), key)
   }
 
@@ -249,6 +254,7 @@ function reportOf(state: ClusterState, key: string): ReplicaReport {
     ...(mirror.state.base && { base_ms: mirror.state.base.taken_ms }),
     partner: partnerOf(state, mirror),
     encrypted: mirror.volumes.map(id => isEncrypted(volumeById(state, id))),
+    takes_labels: true,
   }
 }
 

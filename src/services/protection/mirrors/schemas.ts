@@ -37,6 +37,8 @@ export const ReplicaReportSchema = Model('ReplicaReport', {
   partner: Type.Optional(Id),
   /** Whether each volume of this side is encrypted. Release 2.0 omits it. */
   encrypted: Type.Optional(Type.Array(Type.Boolean())),
+  /** Whether a commit may carry labels. Release 3.0 omits it, and would refuse such a commit. */
+  takes_labels: Type.Optional(Type.Boolean()),
 })
 
 /** The schema of `BeginReply`. */

@@ -31,9 +31,11 @@ import {
   withSnapshot,
 } from '../jobs/job.ts'
 import { explainLostData, shouldReplaceSnapshot } from '../jobs/lost-data.ts'
+import { labelsToSend, recordCarried } from './labels.ts'
 import {
   type BeginReply,
   type BeginRequest,
+  type CommitRequest,
   mayLearnFrom,
   type Partner,
   type ReplicaReport,
@@ -261,7 +263,18 @@ export class Sender {
     // The next attempt starts again.
     if (lossesIn(await this.#context.cluster.state()) !== lossesIn(state)) return report
     attempt.signal.throwIfAborted()
-    return partner.commit({ key, revision: begun.revision, name: spans[0]!.to.name })
+    const commit = { key, revision: begun.revision, name: spans[0]!.to.name }
+    return report.takes_labels ? this.#commitWithLabels(partner, commit) : partner.commit(commit)
+  }
+
+  async #commitWithLabels(partner: Partner, commit: CommitRequest): Promise<ReplicaReport> {
+    const { state, mirror } = await this.#read(commit.key)
+    const labels = labelsToSend(state, mirror)
+    const report = await partner.commit({ ...commit, labels })
+    await this.#context.cluster.change(now =>
+      recordCarried(now, findByKey(now, commit.key), labels),
+    )
+    return report
   }
 
   /**
