@@ -168,6 +168,15 @@ test('a customer restores the backup of a time, and gets a clone again', async (
 })
 
 test('a suspended customer can neither call nor read, and loses nothing', async () => {
+  await site.run('snapshot create bob-1@open')
+  const body = { volume: 'bob-1@open', kind: 'nbd' } as const
+  const ofSnapshot = await site.api.call('export.create', { body })
+  const readSnapshot = () =>
+    tool('qemu-io', '-r', '-f', 'raw', ofSnapshot.uri, '-c', 'read 0 4096').then(
+      () => true,
+      () => false,
+    )
+  assert.ok(await readSnapshot())
   await site.withExport('bob-0', async uri => {
     await site.run('project suspend bob --confirm bob')
     const isRefused = (command: string) =>
@@ -177,6 +186,7 @@ test('a suspended customer can neither call nor read, and loses nothing', async 
       )
     await until('the suspension', () => isRefused('read 0 4096'))
     assert.ok(await isRefused('write 0 4096'))
+    await until('that of the snapshot', async () => !(await readSnapshot()))
     await failure(as('bob').call('volume.list'), 'denied')
     await as('ann').call('volume.list')
     await site.backUp('bob-0', target)
@@ -189,6 +199,8 @@ test('a suspended customer can neither call nor read, and loses nothing', async 
     await site.run('project resume bob')
     await until('the resumption', async () => !(await isRefused('read 0 4096')))
   })
+  await until('that of the snapshot', readSnapshot)
+  await site.run(`export delete ${ofSnapshot.id}`)
   await site.assertContent('bob-0', contents.get('bob-0')!)
 })
 

@@ -4,10 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_engine::head::{Ancestor, Chain, CutOrder, HeadEvent, Placement, ProjectRates};
+use shoal_engine::head::{
+    Ancestor, Chain, CutOrder, HeadEvent, Placement, ProjectRates, RateLimits,
+};
 use shoal_engine::member::VolumeChains;
 use shoal_state::{
-    ClusterState, MirrorRole, Parent, Policy, ReversalStep, StateCursor, Volume, project_rates,
+    ClusterState, ExportOwner, MirrorRole, Parent, Policy, ReversalStep, StateCursor, Via, Volume,
+    project_rates,
 };
 use shoal_types::{
     ChainEpoch, HeadEpoch, LayerId, LayerSet, LineageId, PgView, PolicyId, VolumeId, mutant,
@@ -72,9 +75,8 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
         sweep: state.permitted_sweep(volume),
         is_draining: volume.is_draining(),
         placement: Some((own, policy.min_in_sync.into())),
-        // Readers serve backups and mirrors, which have their own limits and read each block once.
         limits: if volume.reader.is_some() {
-            Default::default()
+            limits_of_reader(state, volume, source)
         } else {
             volume.limits.or(policy.limits, rates_of_project(state, volume))
         },
@@ -101,6 +103,19 @@ fn rates_of_project(state: &ClusterState, volume: &Volume) -> ProjectRates {
         mirror.state.role == MirrorRole::Secondary && mirror.volumes.contains(&volume.id)
     });
     if is_restored || is_secondary { ProjectRates::default() } else { rates }
+}
+
+/// Returns the limits of a reader of a snapshot of `source`. It has no rates, because backups and
+/// mirrors have their own and read each block once. Those also continue while the project is
+/// suspended, so a suspension only stops a reader with a device or an export for a client.
+fn limits_of_reader(state: &ClusterState, reader: &Volume, source: &Volume) -> RateLimits {
+    let has_client = reader.attachments.iter().any(|held| {
+        let mut exports = state.exports().of_attachment(reader.id, held.peer);
+        held.via != Via::Export || exports.any(|export| export.owner == ExportOwner::Operator)
+    });
+    let is_suspended = has_client && project_rates(&source.name, state).is_suspended;
+    let project = ProjectRates { is_suspended, ..Default::default() };
+    RateLimits { project, ..Default::default() }
 }
 
 fn ancestor(state: &ClusterState, parent: Parent) -> Option<Ancestor> {

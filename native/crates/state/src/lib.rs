@@ -103,6 +103,7 @@ pub use records::policy::{FailureDomain, NewPolicy, Policy, ReadMode, Redundancy
 pub use records::recovery::history::{Branch, Continuations};
 pub use records::recovery::inventory::RecoveryInventory;
 pub use records::recovery::restore::RestoreProgress;
+pub use records::recovery::withdrawal::admitted_hosts;
 pub use records::request_history::{HistoryEntry, RequestHistory, RequestOutcome, RequestReport};
 pub use records::reservation::{ReservationPlan, SpaceNeed};
 pub use records::services::{

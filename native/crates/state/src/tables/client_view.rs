@@ -17,6 +17,9 @@ use crate::{
 const LABELS: [&str; 4] = ["docker.name", "docker.fs", "docker.peer", "libvirt.domain"];
 /// The document from which every peer chooses its network paths.
 const NETWORKS_DOCUMENT: &str = "networks/cluster";
+/// The key of the record of a freeze, without the ID of its volume (`src/state/documents/freezes.ts`).
+/// A client thaws a guest that has migrated to it while it was frozen.
+const FREEZE_KEY_PREFIX: &str = "freeze/";
 
 /// Returns the view of `client`, which has the volumes in `granted`.
 pub(crate) fn client_view(
@@ -53,8 +56,11 @@ pub(crate) fn client_view(
         held.claim.kind == NameKind::Nbd && view.volumes.named(&held.claim.name).next().is_some()
     });
     view.exports.held_names = held.cloned().collect();
-    let networks = state.documents.all().iter().filter(|one| one.key == NETWORKS_DOCUMENT);
-    view.documents = networks.cloned().collect::<Vec<_>>().into();
+    let documents = state.documents.all().iter().filter(|one| {
+        let is_of_granted = one.volume.is_some_and(|volume| granted.contains_key(&volume));
+        one.key == NETWORKS_DOCUMENT || (is_of_granted && one.key.starts_with(FREEZE_KEY_PREFIX))
+    });
+    view.documents = documents.cloned().collect::<Vec<_>>().into();
     view
 }
 

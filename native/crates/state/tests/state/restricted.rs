@@ -363,3 +363,37 @@ fn no_command_of_a_hostile_client_changes_anything_outside_its_grant() {
         "{accepted:?}"
     );
 }
+
+#[test]
+fn the_view_has_the_freezes_of_the_granted_volumes() {
+    let (mut cluster, client, own) = attached();
+    let foreign = cluster.create_volume("other-db");
+    let write = |volume: VolumeId| DocumentWrite {
+        key: format!("freeze/{}", volume.0),
+        expected: 0,
+        volume: Some(volume),
+        body: Some("{}".into()),
+    };
+    cluster.ok(Command::WriteDocuments { writes: vec![write(own), write(foreign)] });
+    let documents = client_of(&cluster, client).view().view().documents;
+    assert_eq!(documents.iter().map(|one| one.volume).collect::<Vec<_>>(), [Some(own)]);
+}
+
+#[test]
+fn no_host_is_admitted_until_the_leader_has_recorded_each_recovery() {
+    let listed = [HostAccess { host: "kvm".into(), read_only: false }];
+    let is_admitted = |cluster: &Cluster| !admitted_hosts(&listed, &cluster.state).is_empty();
+    let mut cluster = Cluster::new(3);
+    let mut expected = 0;
+    for _ in 0..2 {
+        assert!(is_admitted(&cluster));
+        cluster.state = cluster.state.recover_from(PeerId(1), key(77), 2_000);
+        assert!(!is_admitted(&cluster));
+        let body = Some(cluster.state.incarnation().to_string());
+        let key = "services-recovered/last".into();
+        let writes = vec![DocumentWrite { key, expected, volume: None, body }];
+        cluster.ok(Command::WriteDocuments { writes });
+        expected = cluster.state.index();
+    }
+    assert!(is_admitted(&cluster));
+}

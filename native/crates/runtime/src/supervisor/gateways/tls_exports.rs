@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use rustls::ServerConfig;
 use shoal_meta::hex::Hex;
-use shoal_meta::state::{ClusterState, Command, Endpoint, HostAccess, Network, PortalReport};
+use shoal_meta::state::{
+    ClusterState, Command, Endpoint, HostAccess, Network, PortalReport, admitted_hosts,
+};
 use shoal_types::{PeerId, VolumeId};
 use shoal_wire::trust::hosts::{self, Fingerprint};
 
@@ -162,7 +164,7 @@ fn own_exports(state: &ClusterState, me: PeerId) -> BTreeMap<VolumeId, TlsExport
 
 fn grants_of(state: &ClusterState, access: &[HostAccess]) -> BTreeMap<Fingerprint, HostGrant> {
     let mut grants = BTreeMap::new();
-    for HostAccess { host, read_only } in access {
+    for HostAccess { host, read_only } in admitted_hosts(access, state) {
         let host = state.iscsi().hosts.iter().find(|one| one.name == *host);
         let host = host.expect("a host with access cannot be deleted");
         let networks = host.networks.iter().filter_map(|text| Network::parse(text)).collect();

@@ -4,3 +4,4 @@ pub mod history;
 pub mod inventory;
 pub mod restore;
 mod retired;
+pub mod withdrawal;
