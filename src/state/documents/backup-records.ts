@@ -40,6 +40,12 @@ export const inheritedLineages = new Collection<string>('backup-lineage')
  */
 export const reusedNames = new Collection<number>('backup-reused-name').ownedBy('backup target')
 
+/**
+ * The identity of a job's last backup, by `TARGET/VOLUME_ID`, if that was deleted while the volume was in the
+ * recycle bin. The job of such a volume cannot change, so it still names that backup after a restore.
+ */
+export const deletedBases = new Collection<string>('backup-deleted-base').ownedBy('backup target')
+
 /** The last backup of each chain that a volume has under its former names, by `TARGET/VOLUME_ID`. */
 export const formerChains = new Collection<
   { volume: string; chain: string; sequence: number; snapshot: string }[]

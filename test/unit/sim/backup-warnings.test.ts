@@ -71,6 +71,20 @@ test('the next backup reports that the newest one is gone, until a verification 
     assert.not(await warnsOfLoss(site))
   }))
 
+test('a backup that was deleted while its volume was in the recycle bin is not missed', () =>
+  simulate(async site => {
+    const { stage, cluster, world } = site
+    const params = { name: 'db' }
+    await site.setUp(null)
+    await backUp(site)
+    await stage.require(cluster, 'volume.delete', { params, query: {} })
+    await stage.require(cluster, 'backup.delete', { body: job })
+    await stage.require(cluster, 'volume.restore', { params, body: { name: null } })
+    await world.settle()
+    await backUp(site)
+    assert.equal([(await site.list()).length, await warnsOfLoss(site)], [1, false])
+  }))
+
 test('a verification reports that the newest backup is gone, until its loss is accepted', () =>
   simulate(async site => {
     const snapshot = await loseNewest(site)

@@ -3,6 +3,7 @@
 import { ShoalError } from '../../../../common/errors.ts'
 import type { ClusterPort } from '../../../../data/cluster-port.ts'
 import { type BackupJobRecord, type ClusterState, isActive } from '../../../../data/state.ts'
+import { deletedBases } from '../../../../state/documents/backup-records.ts'
 import { backupSchedulesIn, scheduleProgress } from '../../../../state/schedules/records.ts'
 import { reservedVolumes, volumeById } from '../../../../state/sites.ts'
 import type { Archive } from '../format/archive.ts'
@@ -15,10 +16,10 @@ import { fullName } from '../format/layout.ts'
  */
 function missingBackup(
   state: ClusterState,
-  { volume, base }: BackupJobRecord,
+  { volume, target, base }: BackupJobRecord,
   all: readonly Entry[],
 ) {
-  if (!base) return null
+  if (!base || deletedBases.get(state, `${target}/${volume}`) === base.identity) return null
   const { name } = volumeById(state, volume)
   const namesakes = all.filter(one => one.snapshot === base.name)
   if (namesakes.some(one => one.volume === name)) return null
@@ -65,7 +66,12 @@ export class NewestBackups {
     for (const job of state.sites.backups) {
       const { volume, base } = job
       const isLast = job.target === target && base && identities.has(base.identity)
-      if (!isLast || !isActive(volumeById(state, volume))) continue
+      if (!isLast) continue
+      if (!isActive(volumeById(state, volume))) {
+        const key = `${target}/${volume}`
+        await this.#cluster.change(deletedBases.edit(key, () => base.identity, volume))
+        continue
+      }
       await this.#cluster.change({
         type: 'change_backup',
         volume,
