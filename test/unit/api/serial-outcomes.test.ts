@@ -56,7 +56,7 @@ test('the work that a request starts has an outcome, and the reply has its ID', 
   }
   assert.equal(faults, [])
   assert.ok(
-    ['backup', 'flatten', 'import', 'remove_project'].every(kind => started.has(kind)),
+    ['backup', 'flatten', 'import', 'restore'].every(kind => started.has(kind)),
     [...started].join(),
   )
 })
