@@ -281,6 +281,13 @@ export const configKeys = {
       'Rely on the clock of this virtual machine, and serve clients on other machines without ' +
       'confirming each read. Enable it only if the machine is never suspended, saved or migrated.',
   },
+  'data.never_restored': {
+    kind: 'flag',
+    default: false,
+    doc:
+      'Continue after a restart even if no other peer can confirm that the data of this one is ' +
+      'current. Enable it only if neither the machine nor its disks are ever restored from a snapshot.',
+  },
   'alert.settle_time': {
     kind: 'duration',
     default: '15s',

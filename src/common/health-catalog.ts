@@ -620,7 +620,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   ],
   tie_break_unconfirmed: [
     'error',
-    'two-servers.md#start-only-one-peer',
+    'failures.md#only-one-replica-returns',
     'This peer has not reached the other server since its start, and cannot know that its data is current.',
   ],
   tie_breaker_failed: [

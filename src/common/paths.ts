@@ -22,6 +22,8 @@ export interface PeerPaths {
   dataConfig: string
   controlPid: string
   dataPid: string
+  /** Exists from a peer's first contact with a leader until its clean shutdown. */
+  serviceMark: string
   /** The socket for NBD clients. The export name selects the volume. */
   nbdSocket: string
   /** The directory of the sockets that serve one export each. */
@@ -81,6 +83,7 @@ export function peerPaths(dir: string): PeerPaths {
     dataConfig: join(run, 'data.json'),
     controlPid: join(run, 'control.pid'),
     dataPid: join(run, 'data.pid'),
+    serviceMark: join(run, 'in-service'),
     nbdSocket: join(run, 'nbd.sock'),
     nbdSocketDir: join(run, 'nbd.d'),
     backupSocketDir: join(run, 'backup.d'),

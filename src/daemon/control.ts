@@ -45,6 +45,7 @@ import { restoreCluster } from './cluster-restore.ts'
 import { ConnectionWatch } from './connection-watch.ts'
 import { dataConfig, writeDataConfig } from './data-process/config.ts'
 import { DataLink, type DataRunner } from './data-process/link.ts'
+import { hasSurvivedCrash, ServiceMark } from './directory/crash-evidence.ts'
 import { DiskListRepair } from './directory/disk-list-repair.ts'
 import { lockDirectory } from './directory/lock.ts'
 import { preserveNewerFiles } from './directory/newer-files.ts'
@@ -109,6 +110,7 @@ export class Control {
   readonly peer: PeerState
   readonly #init: ControlInit
   readonly #apiSocket: string
+  readonly #mark: ServiceMark
   #lock: number | undefined
   #link: DataLink | undefined
   #app: FastifyInstance | undefined
@@ -136,6 +138,7 @@ export class Control {
     this.#init = init
     this.#apiSocket = init.config['api.socket'] ?? init.paths.apiSocket
     this.peer = new PeerState(init.clock)
+    this.#mark = new ServiceMark(init.paths.serviceMark)
   }
 
   /**
@@ -262,7 +265,9 @@ export class Control {
     const { config, paths, log } = this.#init
     makeRoomForStart(paths)
     preserveNewerFiles(paths.dir, log)
-    await writeDataConfig(paths, dataConfig(config, paths, availableParallelism()))
+    const is_vouched_for = config['data.never_restored'] || (await hasSurvivedCrash(paths))
+    const settings = dataConfig(config, paths, availableParallelism())
+    await writeDataConfig(paths, { ...settings, is_vouched_for })
   }
 
   async #findGroup(): Promise<number | undefined> {
@@ -347,6 +352,7 @@ export class Control {
     await this.#init.gossip.stop()
     await this.#link?.stop(reason === 'cluster' ? clusterStopMs : dataStopMs, reason === 'cluster')
     if (reason !== 'daemon') await this.#removeDevices()
+    await this.#mark.remove()
     await rm(this.#init.paths.controlPid, { force: true })
     await rm(this.#init.paths.dataPid, { force: true })
     if (this.#lock !== undefined) closeSync(this.#lock)
@@ -421,7 +427,8 @@ export class Control {
     })
     const pass = async () => {
       // This fails, and is thus retried, until the peer is a member and has the state.
-      await cluster.state()
+      const { reachable } = await cluster.state()
+      if (reachable) void loops.attempt('mark the peer as in service', () => this.#mark.set())
       this.#grower?.wake()
       // This waits for a quorum, which the other steps do not need.
       void loops.attempt('end the transient attachments', () =>

@@ -23,7 +23,7 @@ const changingMethods = new Set<MethodName>([
   ...(['cluster.recover', 'cluster.recover_from_disks', 'cluster.continue_alone'] as const),
   ...(['cluster.announce_authority', 'key.set', 'key.import', 'iscsi.clear'] as const),
   ...(['disk.add', 'disk.check', 'disk.wipe', 'disk.resize', 'disk.remove'] as const),
-  ...(['cache.add', 'cache.remove', 'export.delete'] as const),
+  ...(['cache.add', 'cache.remove', 'export.delete', 'peer.vouch'] as const),
   ...(['volume.attach', 'volume.detach', 'volume.scrub'] as const),
 ])
 

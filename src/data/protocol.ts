@@ -5,9 +5,9 @@ import type { DataMethods } from './generated/protocol.ts'
 export type * from './generated/protocol.ts'
 
 /** The lowest protocol version that the control process speaks. */
-export const protocolMin = 5
+export const protocolMin = 6
 /** The highest protocol version that the control process speaks. */
-export const protocolMax = 5
+export const protocolMax = 6
 
 /** The name of a control method, such as `disk.add`. */
 export type MethodName = keyof DataMethods

@@ -27,11 +27,16 @@ export async function identifyDrive(path: string): Promise<DriveIdentity | null>
   }
 }
 
-/** Looks up the kernel's name for a device number, which is encoded as in glibc's `makedev`. */
-async function deviceName(number: bigint): Promise<string> {
+/** Returns `MAJOR:MINOR` for a device number, which is encoded as in glibc's `makedev`. */
+export function majorAndMinor(number: bigint): string {
   const major = (number >> 8n) & 0xfffn
   const minor = (number & 0xffn) | ((number >> 12n) & 0xffffff00n)
-  const uevent = await readFile(`/sys/dev/block/${major}:${minor}/uevent`, 'utf8')
+  return `${major}:${minor}`
+}
+
+/** Looks up the kernel's name for a device number. */
+async function deviceName(number: bigint): Promise<string> {
+  const uevent = await readFile(`/sys/dev/block/${majorAndMinor(number)}/uevent`, 'utf8')
   return /^DEVNAME=(.+)$/m.exec(uevent)![1]!
 }
 

@@ -109,6 +109,7 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'device.stuck': {},
   'device.fail': { volume_id: 5 },
   'disk.wipe': { disk_id: 3, roots: [[5, 1024]] },
+  'peer.vouch': {},
 }
 
 const headerBytes = 4

@@ -151,7 +151,7 @@ export class PretendData {
 
   readonly #handlers: Handlers = {
     hello: () => ({
-      protocol: 5,
+      protocol: 6,
       version: '0.1.0',
       pid: process.pid,
       started_at_ms: 1,
@@ -182,6 +182,7 @@ export class PretendData {
       throw new PretendError('conflict', 'the cluster has a leader')
     },
     'cluster.claimed': () => ({}),
+    'peer.vouch': () => ({}),
     'cluster.recover_from_disks': () => {
       throw new PretendError('refused', 'none of these disks holds a backup of the cluster state')
     },

@@ -262,6 +262,7 @@ export const endpoints = {
   'network.links': 'GET /v1/cluster/links',
   'tie_breaker.show': 'GET /v1/cluster/tie-breaker',
   'tie_breaker.set': 'POST /v1/cluster/tie-breaker',
+  'cluster.vouch': 'POST /v1/cluster/vouch',
   'cluster.continue_alone': 'POST /v1/cluster/continue-alone',
   'token.create': 'POST /v1/tokens',
   'token.list': 'GET /v1/tokens',

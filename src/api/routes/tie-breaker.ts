@@ -17,7 +17,7 @@ const TieBreakerSchema = Model('TieBreaker', {
   safety: Type.String(),
 })
 
-/** The `tie_breaker.*` routes, and `cluster.continue_alone`. */
+/** The `tie_breaker.*` routes, and those with which a peer continues without the others. */
 export const tieBreakerRoutes = {
   'tie_breaker.show': define(
     {
@@ -52,6 +52,18 @@ export const tieBreakerRoutes = {
       if (body.peer_credentials) requireLocalCaller(input, 'using the credentials of the peers')
       await services.sites.tieBreaker.set(body)
       return tieBreakerView(await services.cluster.state())
+    },
+  ),
+  'cluster.vouch': define(
+    {
+      endpoint: 'POST /v1/cluster/vouch',
+      worksWithoutQuorum: true,
+      summary: 'Declare that this peer was not restored from a snapshot, so that it can continue',
+      reply: Type.Object({ peer: Type.String() }),
+    },
+    async input => {
+      requireLocalCaller(input, 'vouching for a peer')
+      return { peer: await input.services.sites.tieBreaker.vouch() }
     },
   ),
   'cluster.continue_alone': define(

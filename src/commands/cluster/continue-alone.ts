@@ -3,8 +3,8 @@ import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 export default class ClusterContinueAlone extends ShoalCommand {
   static override summary = 'Continue on this peer without the other of two voters'
   static override description =
-    'Use this command with "shoal cluster tie-breaker operator", or on a peer that has not ' +
-    'reached the other since its start, and reports tie_break_unconfirmed. Both peers have every change, ' +
+    'Use this command with "shoal cluster tie-breaker operator", or when shoal status ' +
+    'advises it. It includes shoal cluster vouch. Both peers have every change, ' +
     'unless one was restored from a snapshot: never run it on that one. Nothing is lost, and the devices of this peer resume. The other peer may even be ' +
     'running: its I/O blocks, and it rejoins by itself when it reaches this one.\n\n' +
     'Warning: run it on only one of the two. A peer cannot know that the other has already ' +

@@ -328,6 +328,8 @@ export type DataConfig = {
   lease_ms: number
   /** Whether the clock may stop while time passes, as that of a suspended virtual machine does. */
   clock_may_stop: boolean
+  /** Whether the peer is known not to start from an old image of its machine. */
+  is_vouched_for?: boolean
 }
 
 /** An event and its payload, as they appear on the socket. */
@@ -391,6 +393,8 @@ export type DataMethods = {
   'cluster.recover': { params: RecoverClusterParams; result: RecoveredCluster }
   /** Makes this peer the only one of two voters, if the operator is the tie-breaker. */
   'cluster.continue_alone': { params: Empty; result: Empty }
+  /** Declares that this peer has not started from an old image. It holds until the data process exits. */
+  'peer.vouch': { params: Empty; result: Empty }
   /** Answers the event `claim.wanted` with the peer that the tie-breaker's record names. */
   'cluster.claimed': { params: ClaimedParams; result: Empty }
   /** Restores a cluster from the state backups on its disks. */

@@ -11,6 +11,8 @@ import {
   tieBreakerName,
 } from '../../state/documents/tie-break.ts'
 
+const vouchAdvice = 'unless this peer was restored from a snapshot: shoal cluster vouch'
+
 /** Explains why this peer's claim has not made it the leader. */
 export function claimFindings(
   state: ClusterState,
@@ -18,6 +20,7 @@ export function claimFindings(
   last: ClaimOutcome | undefined,
 ): Finding[] {
   const claim = pendingClaim(state, last)
+  if (!state.tie_break) return onlyVoterFindings(state, self)
   if (isHolder(state, self)) return holderFindings(state, self, claim)
   if (!claim) return []
   if ('error' in claim) {
@@ -44,8 +47,27 @@ function awaitsConsent(state: ClusterState, self: number): Finding {
     health: 'error',
     code: 'tie_break_unconfirmed',
     message: `this peer has won the tie-break, but has not reached ${others.join(', ')} since its start, and cannot know that its data is current`,
-    next: `start ${others.join(', ')}; or, unless this peer was restored from a snapshot: shoal cluster continue-alone`,
+    next: `start ${others.join(', ')}; or, ${vouchAdvice}`,
   }
+}
+
+/** Explains why the only voter of a cluster without a tie-breaker does not lead (rule T11). */
+function onlyVoterFindings(state: ClusterState, self: number | null): Finding[] {
+  const isOnlyVoter = state.voters.length === 1 && state.voters[0] === self
+  if (!isOnlyVoter || state.reachable || state.lost_log || state.log_fault) return []
+  const others = otherMembers(state, self)
+    .filter(peer => state.disks.some(disk => disk.peer === peer.id))
+    .map(peer => peer.name)
+    .join(', ')
+  if (others === '') return []
+  return [
+    {
+      health: 'error',
+      code: 'tie_break_unconfirmed',
+      message: `this peer has restarted, and ${others} has not confirmed that its data is current`,
+      next: `start ${others}; or, ${vouchAdvice}`,
+    },
+  ]
 }
 
 /** Explains why a peer that has started as the holder of a closed generation does not lead (rule T11). */

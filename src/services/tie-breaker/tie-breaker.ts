@@ -4,7 +4,7 @@ import { ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
 import type { PeerPaths } from '../../common/paths.ts'
 import { systemRandom } from '../../common/random.ts'
-import type { ClusterState, TieBreakerRecord } from '../../data/state.ts'
+import { type ClusterState, peerName, type TieBreakerRecord } from '../../data/state.ts'
 import {
   type ClaimOutcome,
   isHolder,
@@ -108,6 +108,22 @@ export class TieBreaker {
       })
     })
     await cluster.catchUp()
+  }
+
+  /**
+   * Declares that this peer is no old image, and returns its name. It need not have a tie-breaker.
+   * @throws ShoalError `refused` if it has seen a newer state of the cluster than its own.
+   */
+  async vouch(): Promise<string> {
+    const { cluster, selfId } = this.#context
+    await cluster.data.request('peer.vouch', {}).catch(thrown => {
+      if (!(thrown instanceof ShoalError && thrown.code === 'conflict')) throw thrown
+      throw new ShoalError('refused', 'the state of this peer is outdated', {
+        why: thrown.message,
+        next: 'see how to continue: shoal status',
+      })
+    })
+    return peerName(await cluster.state(), selfId())
   }
 
   /** Handles the event `claim.wanted`, which the data process repeats until it has an answer. */

@@ -1,6 +1,6 @@
 // A peer that no other replica can confirm serves nothing, because it may have been restored from a
 // snapshot of its machine (docs/internals/protocol.md, rules 57 to 59).
-import { renameSync, rmSync } from 'node:fs'
+import { readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -88,7 +88,7 @@ scenario('the only replica left after a power failure waits for the operator', a
   const next = await adviceFor('replica_unverified')
   assert.match(
     next,
-    /^bring back disk . on p[12], disk . on p[12];.* shoal policy recover default$/,
+    /^bring back disk . on p[12], disk . on p[12];.* on p3, .* shoal cluster vouch$/,
   )
   await assertReadWaits()
   await recoverPolicy()
@@ -98,6 +98,68 @@ scenario('the only replica left after a power failure waits for the operator', a
   await moveHead(demo, 'p2')
   await read(0xaa)
 })
+
+scenario('the only replica left continues when the operator vouches for its peer', async () => {
+  await demo.killAtOnce(...peers)
+  await startWithLateDisks()
+  await adviceFor('replica_unverified')
+  await demo.json('p3', 'cluster', 'vouch')
+  await readOnceServed(0xaa)
+  for (const peer of late) renameSync(awayOf(peer), diskOf(peer))
+  await demo.waitHealthy()
+  await moveHead(demo, 'p2')
+  await read(0xaa)
+})
+
+for (const hasTieBreaker of [false, true])
+  scenario(
+    `one of two servers that are never restored continues by itself (tie-breaker: ${hasTieBreaker})`,
+    async () => {
+      if (hasTieBreaker) await demo.json('p1', 'cluster', 'tie-breaker', `file://${demo.dir}`)
+      await demo.waitHealthy()
+      await demo.killAtOnce('p1', 'p2')
+      const file = join(demo.peer('p1').dir, 'shoal.toml')
+      writeFileSync(
+        file,
+        readFileSync(file, 'utf8').replace('[data]', '[data]\nnever_restored = true'),
+      )
+      await demo.act('start', 'p1')
+      await readOnceServed(0xaa)
+      await write(0xbb)
+      await demo.act('start', 'p2')
+      await demo.waitHealthy()
+      await moveHead(demo, 'p2')
+      await read(0xbb)
+    },
+    2,
+  )
+
+scenario('the only voter is restored while the other server is off', restoreOnlyVoter, 2)
+
+async function restoreOnlyVoter(): Promise<void> {
+  const [{ dir }, image] = [demo.peer('p1'), join(demo.dir, 'image')]
+  for (const peer of ['p2', 'p1']) await demo.act('stop', peer)
+  await tool('cp', '-a', dir, image)
+  for (const peer of ['p1', 'p2']) await demo.act('start', peer)
+  await demo.waitHealthy()
+  await write(0xbb)
+  for (const peer of ['p2', 'p1']) await demo.act('stop', peer)
+  rmSync(dir, { recursive: true })
+  renameSync(image, dir)
+  await demo.act('start', 'p1')
+  assert.match(await adviceFor('tie_break_unconfirmed'), /^start p2; .* cluster vouch$/)
+  assert.not.match(await readOutput('read 0 4k'), 'exit 0')
+  await demo.act('start', 'p2')
+  assert.match(await adviceFor('only_log_lost'), 'shoal cluster recover')
+  const vouched = demo.json('p1', 'cluster', 'vouch')
+  assert.match(await vouched.then(JSON.stringify, String), 'is outdated')
+  assert.not.match(await readOutput('read 0 4k'), 'exit 0')
+  await demo.json('p1', 'cluster', 'recover', '--allow-data-loss', '--confirm', 'demo')
+  // The second server had left its PGs when it stopped.
+  await adviceFor('last_copy_lost_writes')
+  await recoverPolicy()
+  await readOnceServed(0xbb)
+}
 
 scenario('a process that was resumed from a snapshot exits, and its disk is rebuilt', async () => {
   const { dir } = demo.peer('p3')
@@ -113,19 +175,21 @@ scenario('a process that was resumed from a snapshot exits, and its disk is rebu
   await read(0xaa)
 })
 
-scenario('one of two servers that starts alone waits for the operator', startOneOfTwo, 2)
+for (const command of [['vouch'], ['continue-alone', '--confirm', 'demo']])
+  scenario(
+    `one of two servers that starts alone needs only ${command[0]}`,
+    () => startOneOfTwo(command),
+    2,
+  )
 
-async function startOneOfTwo(): Promise<void> {
+async function startOneOfTwo(command: string[]): Promise<void> {
   await demo.json('p1', 'cluster', 'tie-breaker', `file://${demo.dir}`)
   await demo.killAtOnce('p1', 'p2')
   await demo.act('start', 'p1')
-  assert.match(await adviceFor('tie_break_unconfirmed'), /^start p2; .* cluster continue-alone$/)
+  assert.match(await adviceFor('tie_break_unconfirmed'), /^start p2; .* cluster vouch$/)
   assert.is((await demo.json<{ leader: string | null }>('p1', 'cluster', 'show')).leader, null)
-  await demo.json('p1', 'cluster', 'continue-alone', '--confirm', 'demo')
-  assert.match(await adviceFor('replica_unverified'), 'shoal policy recover default')
-  await assertReadWaits()
-  await recoverPolicy()
-  await read(0xaa)
+  await demo.json('p1', 'cluster', ...command)
+  await readOnceServed(0xaa)
   await write(0xbb)
   await demo.act('start', 'p2')
   await demo.waitHealthy()
@@ -146,12 +210,7 @@ async function restoreLoneServer(): Promise<void> {
   await tool('cp', '-a', dir, image)
   // The tie-breaker confirms an ordinary restart of the only voter.
   await demo.act('start', 'p1')
-  await until('p1 serves alone', () =>
-    read(0xbb).then(
-      () => true,
-      () => false,
-    ),
-  )
+  await readOnceServed(0xbb)
   await demo.act('start', 'p2')
   await demo.waitHealthy()
   await write(0xcc)
@@ -204,6 +263,14 @@ const diskOf = (peer: string) => join(demo.peer(peer).dir, 'disks', 'disk1')
 const awayOf = (peer: string) => join(demo.dir, `${peer}.disk`)
 const write = (byte: number) => qemuIo(demo.uri, `write -P ${byte} 0 8M`)
 const read = (byte: number) => qemuIo(demo.uri, `read -P ${byte} 0 8M`)
+
+const readOnceServed = (byte: number) =>
+  until('a read', () =>
+    read(byte).then(
+      () => true,
+      () => false,
+    ),
+  )
 
 async function startWithLateDisks(): Promise<void> {
   for (const peer of late) renameSync(diskOf(peer), awayOf(peer))

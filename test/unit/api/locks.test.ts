@@ -48,6 +48,7 @@ test('a token cannot admit a peer, overwrite a disk or force a removal', async (
     () => admin.call('peer.remove', { params: { name: 'p3' }, query: { allow_degraded: true } }),
     () => admin.call('cluster.recover', { body: { name: 'test', dry_run: false } }),
     () => admin.call('cluster.continue_alone'),
+    () => admin.call('cluster.vouch'),
     () => admin.call('volume.recover', { params: db, body: { accept: 'plan' } }),
     () => admin.call('policy.recover', { params: { name: 'default' }, body: { accept: 'plan' } }),
     () => admin.call('authority.begin'),

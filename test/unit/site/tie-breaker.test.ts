@@ -321,7 +321,7 @@ test('the outcome of a claim is reported only for the current generation', () =>
   const state = { ...pairWith(null, null), reachable: false }
   assert.is(claimFindings(state, 1, { generation: 7, winner: 2 })[0]!.code, 'tie_break_lost')
   const [won] = claimFindings(state, 1, { generation: 7, winner: 1 })
-  assert.match(won!.next, /^start p2; .*shoal cluster continue-alone$/)
+  assert.match(won!.next, /^start p2; .*shoal cluster vouch$/)
   assert.equal(claimFindings(state, 1, { generation: 6, winner: 2 }), [])
 })
 

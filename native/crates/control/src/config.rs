@@ -44,6 +44,10 @@ pub struct DataConfig {
     /// Whether the clock may stop while time passes, as that of a suspended virtual machine does.
     #[serde(default)]
     pub clock_may_stop: bool,
+    /// Whether the peer is known not to start from an old image of its machine.
+    #[serde(default)]
+    #[ts(as = "Option<bool>", optional)]
+    pub is_vouched_for: bool,
 }
 
 /// The reason why a configuration is invalid.

@@ -33,7 +33,7 @@ pub use responder::{PreparedReply, ReplySink, Responder};
 
 /// The only version of the control protocol that this build speaks. A release raises it, together with
 /// `src/data/protocol.ts`, if it changes a request or a reply.
-pub const PROTOCOL_VERSION: u32 = 5 + cfg!(feature = "next-level") as u32;
+pub const PROTOCOL_VERSION: u32 = 6 + cfg!(feature = "next-level") as u32;
 
 /// The parameters, result or event payload that has no fields: `{}`.
 #[derive(

@@ -70,6 +70,8 @@ methods! {
     "cluster.recover" => RecoverCluster(RecoverClusterParams) -> RecoveredCluster;
     /// Makes this peer the only one of two voters, if the operator is the tie-breaker.
     "cluster.continue_alone" => ContinueAlone(Empty) -> Empty;
+    /// Declares that this peer has not started from an old image. It holds until the data process exits.
+    "peer.vouch" => Vouch(Empty) -> Empty;
     /// Answers the event `claim.wanted` with the peer that the tie-breaker's record names.
     "cluster.claimed" => RecordClaim(ClaimedParams) -> Empty;
     /// Restores a cluster from the state backups on its disks.

@@ -85,6 +85,9 @@ pub fn run(config: &str) -> io::Result<i32> {
     })?;
     let (events, queue) = event_channel();
     let mut context = start_cluster_threads(config, &events)?;
+    if context.config.is_vouched_for {
+        vouch(&context);
+    }
     start_io_threads(&mut context)?;
     let on_call = move |call| events.post(Event::Control(call));
     termination.forward(on_call.clone())?;
@@ -202,6 +205,12 @@ fn start_cluster_threads(config: DataConfig, events: &EventSender) -> io::Result
         machine_memory: machine::memory_bytes(),
         config,
     })
+}
+
+/// Records that this peer has not started from an old image. A peer without a cluster ignores that.
+fn vouch(context: &Context) {
+    context.open_stores.vouch();
+    context.meta.send(meta_thread::MetaMessage::Vouch { done: Box::new(drop) });
 }
 
 fn start_io_threads(context: &mut Context) -> io::Result<()> {

@@ -27,6 +27,8 @@ export function unverifiedFinding(
       .filter(disk => members.has(disk.id) && holds(disk.id))
       .map(disk => `disk ${disk.id} on ${peerName(state, disk.peer)}`)
       .join(', ')
+  const survivors = state.disks.filter(disk => members.has(disk.id) && isPresent(disk.id))
+  const peers = [...new Set(survivors.map(disk => peerName(state, disk.peer)))].join(' and ')
   return {
     health: 'error',
     code: 'replica_unverified',
@@ -35,7 +37,7 @@ export function unverifiedFinding(
       `available replica, on ${namesOf(isPresent)}, has restarted, and no other replica has confirmed ` +
       'that it is current',
     next:
-      `bring back ${namesOf(disk => away.has(disk))}; to continue without them, and discard any ` +
-      `newer data there: shoal policy recover ${policy.name}`,
+      `bring back ${namesOf(disk => away.has(disk))}; or, on ${peers}, unless restored from a ` +
+      'snapshot: shoal cluster vouch',
   }
 }

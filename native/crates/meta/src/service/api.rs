@@ -35,6 +35,9 @@ pub struct ServiceConfig {
     /// Whether this peer rebuilds a lost log, in order to vote again. Only the simulator clears it, for the
     /// seeds that were recorded without that.
     pub rebuilds_lost_log: bool,
+    /// Whether an only voter without a tie-breaker waits for the other servers after a start. Only the
+    /// simulator clears it, for the seeds that were recorded without that.
+    pub confirms_only_voter: bool,
 }
 
 impl ServiceConfig {
@@ -53,6 +56,7 @@ impl ServiceConfig {
             manages_voters: true,
             has_read_leases: true,
             rebuilds_lost_log: true,
+            confirms_only_voter: true,
         }
     }
 }

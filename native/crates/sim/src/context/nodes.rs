@@ -196,6 +196,7 @@ impl Context {
         // The timeouts keep their production ratios to the lease duration.
         config.lease_ms = lease_ms;
         config.rebuilds_lost_log = self.plan.scenario.rebuilds_logs;
+        config.confirms_only_voter = self.plan.scenario.confirms_only_voter;
         config.has_read_leases = self.plan.has_read_leases;
         if !self.plan.has_read_leases {
             // The recorded seeds without read leases depend on the plain election timeout.

@@ -196,6 +196,7 @@ impl Plan {
         plan.has_partial_passes = features.partial_passes;
         plan.has_read_leases = features.read_leases;
         plan.scenario.rebuilds_logs = features.rebuilt_logs;
+        plan.scenario.confirms_only_voter = features.restores;
         plan.has_virtual_peers = features.virtual_peers && plan.shared.is_some();
         plan.upgrades_stores = features.store_upgrade;
         plan.batches_installs = features.batches;

@@ -20,6 +20,8 @@ pub struct Scenario {
     pub services: bool,
     /// The addition `rebuilt-logs`.
     pub rebuilds_logs: bool,
+    /// Whether an only voter waits for the other servers after a start, which is part of the addition `restores`.
+    pub confirms_only_voter: bool,
     /// Whether the operator leaves fenced devices in place during healing.
     pub keep_fenced_devices: bool,
     /// If set, PGs move between disks, and a disk that is down for this long is rebuilt elsewhere.
@@ -117,6 +119,7 @@ impl Default for Scenario {
             view_resend_percent: 25,
             services: false,
             rebuilds_logs: false,
+            confirms_only_voter: false,
             keep_fenced_devices: false,
             rebuild_after_us: None,
             recovers: false,

@@ -229,7 +229,9 @@ impl<S: LogStore> MetaService<S> {
     /// chooses a peer to recover from.
     pub(super) fn step_down_if_rolled_back(&mut self, applied: u64) {
         let leads_alone = self.is_leader() && self.cx.is_sole_voter();
-        let outrun = self.state().filter(|state| leads_alone && state.index() < applied);
+        let is_refuted = self.lone_start.is_refuted_by(&self.cx, applied);
+        let outrun =
+            self.state().filter(|state| is_refuted || (leads_alone && state.index() < applied));
         let Some(incarnation) = outrun.map(ClusterState::incarnation) else { return };
         self.recovery.supersede(incarnation + 1);
         self.local_log.abandon(&mut self.cx);

@@ -213,6 +213,11 @@ impl TestCluster {
         Ok(())
     }
 
+    pub fn vouch(&mut self, id: u64) -> bool {
+        let now = self.now_of(id);
+        self.services.get_mut(&id).unwrap().vouch(now)
+    }
+
     pub fn stop(&mut self, id: u64) {
         self.services.remove(&id);
         let random = &mut self.random;

@@ -171,6 +171,7 @@ fn a_restarted_single_voter_waits_out_what_it_may_have_granted() {
     cluster.take(2, generation).unwrap();
     cluster.stop(1);
     cluster.start(1);
+    cluster.vouch(1);
     cluster.isolated = vec![2];
     cluster.run_until("leads again", |c| c.leader() == Some(1));
     let next = cluster.attach(3, Some(generation));
@@ -180,6 +181,7 @@ fn a_restarted_single_voter_waits_out_what_it_may_have_granted() {
     // The owning peer retakes its head immediately, even from a new leader.
     cluster.stop(1);
     cluster.start(1);
+    cluster.vouch(1);
     cluster.run_until("leads again", |c| c.leader() == Some(1));
     assert_eq!(cluster.take(3, next), Ok(Applied::Head { head_epoch: HeadEpoch(3) }));
 }
@@ -269,6 +271,7 @@ fn a_late_release_by_an_older_process_does_not_end_its_successors_lease() {
     cluster.take(2, generation).unwrap();
     cluster.stop(1);
     cluster.start(1);
+    cluster.vouch(1);
     cluster.isolated = vec![2];
     cluster.run_until("it leads", |c| c.services[&1].is_leader());
     let now = cluster.now();

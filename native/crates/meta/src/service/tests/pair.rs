@@ -123,6 +123,80 @@ fn either_voter_continues_with_every_change_and_the_other_returns() {
 }
 
 #[test]
+fn a_voter_that_is_vouched_for_continues_only_if_it_wins() {
+    for survivor in [1, 2] {
+        let other = 3 - survivor;
+        let mut cluster = TestCluster::pair(20, storage(), 1);
+        cluster.ok(other, event("last"));
+        cluster.stop(other);
+        cluster.restart(survivor);
+        assert!(cluster.vouch(survivor));
+        cluster.await_alone(survivor);
+        assert!(cluster.has_event(survivor, "last"));
+        cluster.stop(survivor);
+        cluster.start(other);
+        cluster.vouch(other);
+        cluster.run_ms(20_000);
+        assert_eq!(cluster.leader(), None);
+    }
+}
+
+#[test]
+fn vouching_does_not_override_the_storage() {
+    let mut cluster = TestCluster::pair(14, storage(), 1);
+    cluster.restore_to_time_alone();
+    cluster.start(1);
+    cluster.vouch(1);
+    cluster.run_ms(20_000);
+    assert!(!cluster.is_alone(1));
+}
+
+#[test]
+fn an_only_voter_without_a_tie_breaker_waits_for_the_other_server_or_for_a_vouch() {
+    for is_vouched_for in [false, true] {
+        let mut cluster = TestCluster::new(21, 2);
+        cluster.ok(2, event("last"));
+        cluster.stop(2);
+        cluster.run_ms(1_000);
+        cluster.restart(1);
+        cluster.run_ms(20_000);
+        assert_eq!(cluster.leader(), None);
+        if is_vouched_for {
+            assert!(cluster.vouch(1));
+        } else {
+            cluster.start(2);
+        }
+        cluster.await_alone(1);
+    }
+}
+
+#[test]
+fn a_restored_only_voter_without_a_tie_breaker_never_leads() {
+    let leads = || {
+        let mut cluster = TestCluster::new(22, 2);
+        let image = (cluster.dirs[&1].copy(), cluster.state(1).clone());
+        for _ in 0..3 {
+            cluster.ok(2, event("after the image"));
+        }
+        cluster.compare();
+        cluster.known.insert(2, cluster.state(2).clone());
+        cluster.stop(1);
+        cluster.stop(2);
+        cluster.dirs.insert(1, image.0);
+        cluster.known.insert(1, image.1);
+        cluster.start(1);
+        cluster.run_ms(20_000);
+        if cluster.is_alone(1) {
+            return true;
+        }
+        cluster.start(2);
+        cluster.run_ms(20_000);
+        cluster.vouch(1) || cluster.is_alone(1)
+    };
+    assert_eq!(without_and_with(Mutant::LoneVoterNotConfirmed, leads), [false, true]);
+}
+
+#[test]
 fn a_stale_voter_does_not_continue() {
     let mut cluster = TestCluster::pair(2, storage(), 1);
     cluster.stop(2);

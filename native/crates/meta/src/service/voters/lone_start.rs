@@ -1,6 +1,6 @@
-//! Keeps a voter that starts as the holder of a closed generation from continuing on its log alone
-//! (`docs/internals/tie-breaker.md`, rule T11). That log may be an image from an earlier time at which this
-//! peer ran alone, and the other server may have taken part in the cluster since.
+//! Keeps a voter that needs no other one for a quorum from continuing on its log alone after a start
+//! (`docs/internals/tie-breaker.md`, rule T11). That is the holder of a closed generation, or the only voter
+//! of a cluster without a tie-breaker. Its log may be an old image, and another server may have newer data.
 
 use std::collections::BTreeSet;
 
@@ -25,12 +25,18 @@ impl LoneStart {
         let own = cx.config.peer;
         // With a recovery, the operator has already chosen this peer.
         let is_doubtful =
-            |state: &&ClusterState| is_holder(state, own) && !state.inventory().is_open;
+            |state: &&ClusterState| stands_alone(state, own) && !state.inventory().is_open;
         let Some(state) = cx.replica.logged_state().filter(is_doubtful) else {
             return Self::default();
         };
+        // Without a tie-breaker no other peer can have led, so only one with a disk can have newer data.
+        let has_disk = |peer: &Peer| state.disks().values().any(|disk| disk.peer == peer.id);
+        if state.tie_break().is_none() && !cx.config.confirms_only_voter {
+            return Self::default();
+        }
         let can_know_more = |peer: &&Peer| {
             peer.id != own
+                && (state.tie_break().is_some() || has_disk(peer))
                 && !peer.is_restricted()
                 && !state.restored().lost_peers.contains(&peer.id)
         };
@@ -63,21 +69,50 @@ impl LoneStart {
         self.awaited.clear();
     }
 
+    /// Ends the wait because this peer is known not to be an image. A storage must still answer, because it
+    /// also knows whether this peer was given up (rule T12).
+    pub fn vouch<S: LogStore>(&mut self, cx: &Context<S>) {
+        if self.claim(cx).is_none_or(|claim| claim.breaker == TieBreaker::Operator) {
+            self.confirm();
+        }
+    }
+
     /// Records that `peer` has applied the log up to the index `applied`.
     pub fn on_poll<S: LogStore>(&mut self, cx: &Context<S>, peer: PeerId, applied: u64) {
-        if cx.replica.logged_state().is_some_and(|state| applied <= state.index()) {
+        if self.is_waiting() && committed_end(cx).is_some_and(|end| applied <= end) {
             self.awaited.remove(&peer);
         }
     }
 
+    /// Returns whether a peer that has applied the index `applied` shows that the log of this only voter was
+    /// rolled back. With a tie-breaker, that peer may have led, and this one then catches up instead.
+    pub fn is_refuted_by<S: LogStore>(&self, cx: &Context<S>, applied: u64) -> bool {
+        self.is_waiting()
+            && cx.replica.logged_state().is_some_and(|state| state.tie_break().is_none())
+            && committed_end(cx).is_some_and(|end| end < applied)
+    }
+
     /// Ends the wait if a leader has continued the log beyond the time at which this peer was alone.
     pub fn on_state(&mut self, logged: &ClusterState, own: PeerId) {
-        if !is_holder(logged, own) {
+        if !stands_alone(logged, own) {
             self.confirm();
         }
     }
 }
 
-fn is_holder(state: &ClusterState, own: PeerId) -> bool {
-    state.tie_break().is_some_and(|tie_break| tie_break.generation.holder == Some(own))
+/// Returns the last index of the log that is known to be committed. An only voter has committed its whole
+/// log, even if it has not saved its commit index yet.
+fn committed_end<S: LogStore>(cx: &Context<S>) -> Option<u64> {
+    let node = cx.replica.node.as_ref()?;
+    let state = node.state()?;
+    let is_only = state.voters().is_only(cx.config.peer);
+    Some(state.index() + if is_only { node.unapplied().len() as u64 } else { 0 })
+}
+
+/// Returns whether the voter `own` may lead without the consent of another voter or of a tie-breaker.
+fn stands_alone(state: &ClusterState, own: PeerId) -> bool {
+    match state.tie_break() {
+        Some(tie_break) => tie_break.generation.holder == Some(own),
+        None => state.voters().is_only(own),
+    }
 }

@@ -8,6 +8,7 @@ use shoal_state::{
 use shoal_tiebreak::{Claim, Claimant, Unapplied, Urgency, Verdict, required_claims};
 use shoal_types::{PeerId, invariant, mutant};
 
+use super::LoneStart;
 use crate::log_store::{LogEntry, LogStore, Payload};
 use crate::raft::{Fatal, RaftNode};
 use crate::ranking::{Merit, side_of};
@@ -40,8 +41,8 @@ pub struct Pair {
     next_begin_ms: u64,
     /// The last peer that announced that it is the only voter, and when.
     announced: Option<(PeerId, u64)>,
-    /// Whether this peer's log is known not to be from an old image: the process has held a lease
-    /// (rule T9).
+    /// Whether this peer's log is known not to be from an old image: the process has held a lease, or is
+    /// vouched for (rule T9).
     is_log_trusted: bool,
 }
 
@@ -64,6 +65,16 @@ impl Pair {
             Verdict::Ask(_) | Verdict::Lost => {}
         }
         false
+    }
+
+    /// Asks the tie-breaker to confirm the log with which this peer has started as the holder (rule T11).
+    fn confirm_start<S: LogStore>(&mut self, cx: &mut Context<S>, start: &mut LoneStart) {
+        let Some(logged) = cx.replica.logged_state() else { return };
+        start.on_state(logged, cx.config.peer);
+        let Some(claim) = start.claim(cx) else { return };
+        if self.has_won(cx, &[claim]) {
+            start.confirm();
+        }
     }
 
     /// Returns the command that begins a new generation of the tie-breaker, in which either voter
@@ -94,6 +105,20 @@ impl<S: LogStore> MetaService<S> {
         if claim.breaker != TieBreaker::Operator {
             self.pair.claimant.record(claim, winner == self.cx.config.peer);
         }
+    }
+
+    /// Records that this peer has not started from an old image (`docs/internals/protocol.md`, rule 57). It
+    /// must still win at a tie-breaker. Returns false, and changes nothing, if it has seen a newer state,
+    /// or has lost its log.
+    pub fn vouch(&mut self, now: Now) -> bool {
+        self.cx.set_time(now);
+        let is_behind = self.lone_start.is_waiting() && !self.is_state_logged();
+        if is_behind || self.lost_log() {
+            return false;
+        }
+        self.lone_start.vouch(&self.cx);
+        self.pair.is_log_trusted = true;
+        true
     }
 
     /// Makes this peer the only voter, on the operator's assurance that the other one has not done the
@@ -154,7 +179,7 @@ impl<S: LogStore> MetaService<S> {
         let own = self.peer();
         let now_ms = self.cx.now_ms();
         self.pair.is_log_trusted |= self.lease.valid_until_ms() > now_ms;
-        self.drive_lone_start();
+        self.pair.confirm_start(&mut self.cx, &mut self.lone_start);
         let Some(node) = &self.cx.replica.node else { return Ok(()) };
         let Some(state) = node.state() else { return Ok(()) };
         let Some(&TieBreak { generation, .. }) = state.tie_break() else { return Ok(()) };
@@ -180,16 +205,6 @@ impl<S: LogStore> MetaService<S> {
         let Some(command) = self.pair.next_generation(&self.cx) else { return Ok(()) };
         let id = self.cx.outbox.fresh_id();
         self.add_pending(id, Pending::Command(command))
-    }
-
-    /// Asks the tie-breaker to confirm the log with which this peer has started as the holder (rule T11).
-    fn drive_lone_start(&mut self) {
-        let Some(logged) = self.cx.replica.logged_state() else { return };
-        self.lone_start.on_state(logged, self.cx.config.peer);
-        let Some(claim) = self.lone_start.claim(&self.cx) else { return };
-        if self.pair.has_won(&mut self.cx, &[claim]) {
-            self.lone_start.confirm();
-        }
     }
 
     /// Asks the runtime to claim the next tie-breaker generation that this voter must win. If it

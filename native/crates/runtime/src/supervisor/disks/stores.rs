@@ -47,6 +47,7 @@ const DEPARTED_PG_GRACE_MS: u64 = 60_000;
 #[derive(Default)]
 pub struct StoreDirectory {
     stores: RwLock<HashMap<DiskId, OpenStore>>,
+    is_vouched_for: AtomicBool,
 }
 
 struct OpenStore {
@@ -65,7 +66,14 @@ impl StoreDirectory {
     pub fn standing(&self, disk: DiskId) -> Option<Standing> {
         let stores = self.stores.read().unwrap_or_else(PoisonError::into_inner);
         let is_unverified = stores.get(&disk)?.is_unverified.load(Ordering::Relaxed);
-        Some(if is_unverified { Standing::Unverified } else { Standing::Trusted })
+        let is_trusted = !is_unverified || self.is_vouched_for.load(Ordering::Relaxed);
+        Some(if is_trusted { Standing::Trusted } else { Standing::Unverified })
+    }
+
+    /// Records that this peer is no old image, so that a PG may depend on its stores alone (rule 57). That
+    /// includes those that open later. They still compare their replicas, and check their log positions.
+    pub fn vouch(&self) {
+        self.is_vouched_for.store(true, Ordering::Relaxed);
     }
 
     fn insert(&self, disk: DiskId, store: OpenStore) {

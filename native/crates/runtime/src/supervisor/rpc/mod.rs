@@ -62,6 +62,7 @@ impl Supervisor {
             Request::LeaveCluster(_, to) => to.answer(self.leave_cluster()),
             Request::RecoverCluster(params, to) => quorum_loss::start(context, &params, to),
             Request::ContinueAlone(_, to) => tie_break::continue_alone(context, to),
+            Request::Vouch(_, to) => tie_break::vouch(context, to),
             Request::RecordClaim(claim, to) => to.answer(Ok(tie_break::record(context, claim))),
             Request::RestoreCluster(params, to) => from_disks::start(context, params, to),
             Request::GetState(params, to) => self.state_queries.get(params, to, &mut self.startup),

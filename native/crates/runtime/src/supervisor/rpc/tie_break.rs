@@ -1,4 +1,4 @@
-//! Serves the requests with which one of two voters continues alone (docs/internals/tie-breaker.md).
+//! Serves the requests with which a peer continues without the others (docs/internals/tie-breaker.md).
 
 use shoal_control::{ControlError, Empty, ErrorCode, Responder, params};
 use shoal_meta::service::{Claim, NotAlone};
@@ -16,16 +16,39 @@ pub(super) fn record(context: &Context, request: params::ClaimedParams) -> Empty
 }
 
 /// Handles the request `cluster.continue_alone`, by which the operator makes this peer the only one
-/// of two voters.
+/// of two voters. That includes vouching for its stores.
 pub(super) fn continue_alone(context: &Context, responder: Responder<Empty>) {
+    let stores = context.open_stores.clone();
     let done = Box::new(move |result| {
         responder.answer(match result {
-            Ok(Ok(())) => Ok(Empty {}),
+            Ok(Ok(())) => {
+                stores.vouch();
+                Ok(Empty {})
+            }
             Ok(Err(refusal)) => Err(ControlError::new(ErrorCode::Conflict, describe(refusal))),
             Err(error) => Err(meta_error(&error)),
         });
     });
     context.meta.send(MetaMessage::ContinueAlone { done });
+}
+
+/// Handles the request `peer.vouch`, by which the operator declares that this peer is no old image.
+pub(super) fn vouch(context: &Context, responder: Responder<Empty>) {
+    let stores = context.open_stores.clone();
+    let done = Box::new(move |result| {
+        responder.answer(match result {
+            Ok(true) => {
+                stores.vouch();
+                Ok(Empty {})
+            }
+            Ok(false) => Err(ControlError::new(
+                ErrorCode::Conflict,
+                "its consensus log is missing, or older than the state on its disks or on other peers",
+            )),
+            Err(error) => Err(meta_error(&error)),
+        });
+    });
+    context.meta.send(MetaMessage::Vouch { done });
 }
 
 fn describe(refusal: NotAlone) -> &'static str {

@@ -69,6 +69,8 @@ pub enum MetaMessage {
     Claimed { claim: Box<Claim<TieBreaker>>, winner: PeerId },
     /// The operator makes this peer the only one of two voters.
     ContinueAlone { done: Done<Result<(), NotAlone>> },
+    /// This peer is no old image. The result is false if it has seen evidence to the contrary.
+    Vouch { done: Done<bool> },
     /// The control process has made a request, which shows that it is alive.
     ControlAlive,
     /// Releases the session lease and ends the thread.

@@ -306,6 +306,7 @@ impl MetaThread {
                 Ok(())
             }),
             MetaMessage::ContinueAlone { done } => self.continue_alone(done),
+            MetaMessage::Vouch { done } => self.vouch(done),
             MetaMessage::ControlAlive => self.drive(|service| {
                 service.record_control_activity(now());
                 Ok(())
@@ -325,6 +326,15 @@ impl MetaThread {
         let mut result = None;
         self.drive(|service| {
             result = Some(service.continue_alone(now())?);
+            Ok(())
+        });
+        done(result.ok_or_else(|| self.shared.absence_error()));
+    }
+
+    fn vouch(&mut self, done: Done<bool>) {
+        let mut result = None;
+        self.drive(|service| {
+            result = Some(service.vouch(now()));
             Ok(())
         });
         done(result.ok_or_else(|| self.shared.absence_error()));
