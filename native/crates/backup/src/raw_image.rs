@@ -22,12 +22,18 @@ const CONTAINERS: &[(&str, usize, &[u8])] = &[
     ("bzip2", 4, b"1AY&SY"),
     ("zip", 0, b"PK\x03\x04"),
     ("7z", 0, b"7z\xbc\xaf\x27\x1c"),
+    ("RAR", 0, b"Rar!\x1a\x07"),
+    ("lzop", 0, b"\x89LZO\0"),
+    ("LZ4", 0, b"\x04\x22\x4d\x18"),
+    ("lzip", 0, b"LZIP\x01"),
+    ("VMA", 0, b"VMA\0"),
     ("tar or OVA", 257, b"ustar"),
     ("qcow2", 0, b"QFI\xfb"),
     ("VMDK", 0, b"KDMV"),
     ("VHDX", 0, b"vhdxfile"),
     ("Shoal stream", 0, b"shoal stream v"),
     ("rbd diff", 0, b"rbd diff v"),
+    ("rbd export of format 2", 0, b"rbd image v2\n"),
 ];
 
 /// An input whose first bytes have been read.
