@@ -263,6 +263,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'automation.md#attach-migrate-and-release',
     'Two peers have had a volume for more than an hour, for a live migration. Unless the migration is still running, stop the machine on the wrong host, and run `shoal volume release`.',
   ],
+  host_barred: [
+    'warning',
+    'nbd-vhost-user.md#one-writer',
+    'A host may still run an NBD client that has lost the right to write. New clients there cannot write until you confirm that it has stopped.',
+  ],
   host_unauthenticated: [
     'notice',
     'iscsi-nvme.md#iscsi-access',
@@ -477,6 +482,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'error',
     'failures.md#only-one-replica-returns',
     'The only available replica of some data has restarted, and no other replica has confirmed that it is current.',
+  ],
+  requests_held: [
+    'warning',
+    'troubleshooting.md#my-machine-or-application-hangs',
+    'Requests to a volume have waited for more than 10 s, for example for another writer or for a limit.',
   ],
   reservation_unmet: [
     'warning',

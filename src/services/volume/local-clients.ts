@@ -4,12 +4,15 @@ import { readFile } from 'node:fs/promises'
 import { basename } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { Collection } from '../../data/documents.ts'
 import type { LocalClient } from '../../data/protocol.ts'
 import {
   type ClientProcess,
   type FlaggedClients,
   fencedClients,
   fragileClients,
+  type HeldVolume,
+  heldRequests,
   waitingClients,
 } from '../../state/documents/flagged-clients.ts'
 import { tlsExports } from '../../state/exports/tls-exports.ts'
@@ -32,12 +35,24 @@ export class LocalClients {
     return describe(await this.#cluster.data.request('client.list', {}))
   }
 
-  /** Returns only the fenced ones, and those that wait for space. */
+  /** Returns only the fenced ones, those that wait for space, and the volumes whose requests are held. */
   async flagged(): Promise<FlaggedClients> {
     const all = await this.#cluster.data.request('client.list', {})
     const those = (flag: 'is_fenced' | 'waits_for_space') =>
       describe(all.filter(one => one[flag]).slice(0, publishedMax))
-    return { fenced: await those('is_fenced'), waiting: await those('waits_for_space') }
+    return {
+      fenced: await those('is_fenced'),
+      waiting: await those('waits_for_space'),
+      held: await this.#held(),
+    }
+  }
+
+  async #held(): Promise<HeldVolume[]> {
+    const served = await this.#cluster.data.request('device.list', {})
+    // A volume that has both a device and an export is listed twice.
+    const holds = new Map(served.flatMap(one => (one.held ? [[one.volume_id, one.held]] : [])))
+    const all = [...holds].map(([volume, hold]) => ({ volume, hold }))
+    return all.sort((a, b) => a.volume - b.volume).slice(0, publishedMax)
   }
 
   /** Updates the documents of the peer `self`. A restricted client may write none. */
@@ -46,19 +61,19 @@ export class LocalClients {
     const [all, state] = await Promise.all([this.list(), this.#cluster.state()])
     if (isRestricted(state, self)) return
     const lines = await Promise.all(all.map(one => commandLineOf(one.pid)))
-    const { fenced, waiting } = await this.flagged()
-    const lists = [
-      [fencedClients, fenced],
-      [waitingClients, waiting],
-      [fragileClients, all.filter((one, at) => !one.fenced && lacksReconnection(lines[at]!))],
-    ] as const
-    for (const [collection, clients] of lists) {
-      const listed = clients.slice(0, publishedMax)
-      if (isDeepStrictEqual(listed, collection.get(state, `${self}`) ?? [])) continue
+    const { fenced, waiting, held } = await this.flagged()
+    const update = async <T>(collection: Collection<T[]>, entries: T[]): Promise<void> => {
+      const listed = entries.slice(0, publishedMax)
+      if (isDeepStrictEqual(listed, collection.get(state, `${self}`) ?? [])) return
       await this.#cluster.change(
         collection.edit(`${self}`, () => (listed.length > 0 ? listed : undefined)),
       )
     }
+    const fragile = all.filter((one, at) => !one.fenced && lacksReconnection(lines[at]!))
+    await update(fencedClients, fenced)
+    await update(waitingClients, waiting)
+    await update(fragileClients, fragile)
+    await update(heldRequests, held)
   }
 
   /** Describes the clients of the peer `self` of which it is not known whether they wait for its restart. */

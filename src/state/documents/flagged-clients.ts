@@ -1,7 +1,8 @@
 // The documents in which each peer lists the processes that it refuses, because the export that they had
 // opened has ended (docs/internals/clients.md), the machines that would not survive its restart, and
-// those that wait for space. They let every peer report those.
+// the clients whose requests wait. They let every peer report those.
 import { Collection } from '../../data/documents.ts'
+import type { Hold } from '../../data/protocol.ts'
 
 /** A process that uses a volume through a Unix socket of its peer. */
 export interface ClientProcess {
@@ -15,10 +16,18 @@ export interface ClientProcess {
   fenced: boolean
 }
 
+/** A volume on one peer whose clients have waited long for an answer. */
+export interface HeldVolume {
+  /** The ID of the volume. */
+  volume: number
+  hold: Hold
+}
+
 /** The clients of one peer that the status reports. */
 export interface FlaggedClients {
   fenced: ClientProcess[]
   waiting: ClientProcess[]
+  held: HeldVolume[]
 }
 
 /** The fenced processes that keep trying, by the ID of their peer. */
@@ -29,6 +38,9 @@ export const fragileClients = new Collection<ClientProcess[]>('fragile-clients')
 
 /** The virtual machines whose writes are held until the pool has space, by the ID of their peer. */
 export const waitingClients = new Collection<ClientProcess[]>('waiting-clients')
+
+/** The volumes whose requests are held, by the ID of their peer. */
+export const heldRequests = new Collection<HeldVolume[]>('held-requests')
 
 /**
  * The hosts that may still run a client which has lost the right to write over NBD with TLS, by the ID of

@@ -1,5 +1,5 @@
 // Tests with QEMU that one host at a time writes through an NBD export with TLS, and that a live migration
-// hands the volume over (docs/internals/clients.md, rule C11).
+// hands the volume over (docs/internals/clients.md, rules C5 and C7).
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
@@ -40,6 +40,13 @@ async function reported(code: string, volume: string): Promise<void> {
   })
 }
 
+/** Waits until the status has a finding whose message contains `text`. */
+async function found(code: string, text: string): Promise<void> {
+  await demo.waitFor(`the finding ${code}`, ({ reasons }) =>
+    reasons.some(one => one.code === code && one.message.includes(text)),
+  )
+}
+
 test('a machine that is started on a second host cannot write', async () => {
   const [first, second] = await openTwice('twice')
   let isWritten: boolean | undefined
@@ -64,16 +71,28 @@ test('the destination of a migration writes once the source has closed the expor
   await holds('moved', 3)
 })
 
-test('a host that has vanished keeps the volume, also after a crash of the peer', async () => {
-  const [first, second] = await openTwice('crashed')
+test('a machine whose process has crashed starts on another host, and can return', async () => {
+  const [first, second] = await openTwice('killed')
   first.close()
+  assert.ok(await second.write(0, 2))
+  await second.run('quit')
+  await qemuIo(cluster.uri('a', 'killed'), 'write -P 3 0 4k')
+})
+
+test('a host that has vanished is succeeded, and barred until the operator confirms', async () => {
+  const [first, second] = await openTwice('crashed')
+  // The peer must not see the close, as if the host had lost its power.
   await demo.killAtOnce('p1')
+  first.close()
   await demo.act('start', 'p1')
-  const written = second.write(0, 2)
-  await reported('writer_waits', 'crashed')
-  await holds('crashed', 1)
+  assert.ok(await second.write(0, 2))
+  await second.run('quit')
+  await found('host_barred', 'host a may still run')
+  const written = qemuIo(cluster.uri('a', 'crashed'), 'write -P 3 0 4k')
+  await found('requests_held', 'requests to crashed on p1')
+  await holds('crashed', 2)
   await shoal('host set a --restarted')
-  assert.ok(await written)
+  await written
 })
 
 test('removing the host frees the volume too', async () => {

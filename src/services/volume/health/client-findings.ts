@@ -13,6 +13,7 @@ import {
 import { isRestricted } from '../../../state/grants.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
 import { makeRoomAdvice } from '../../cluster/capacity/health.ts'
+import { barredHostFindings, heldRequestFindings } from './held-requests.ts'
 
 const namedMax = 20
 
@@ -25,6 +26,8 @@ export function clientFindings(
   return [
     ...fencedClientFindings(state, self, own.fenced),
     ...waitingClientFindings(state, self, own.waiting),
+    ...heldRequestFindings(state, self, own.held),
+    ...barredHostFindings(state),
   ]
 }
 
