@@ -3,6 +3,7 @@
 import { existsSync, statSync } from 'node:fs'
 import type { ApiClient } from '../api/client.ts'
 import { ShoalError, toShoalError } from '../common/errors.ts'
+import { readSignature } from '../disk/contents.ts'
 import { forgetPartitions, ownPartitionsOf } from '../disk/divided-drive.ts'
 import { type Eraser, inspectDisk, native } from '../native.ts'
 import { hasCode } from './repeatable.ts'
@@ -14,6 +15,9 @@ export interface Erasable {
   contents: string
   erase: (showsProgress: boolean) => Promise<void>
 }
+
+/** What blkid calls the first block of a store, which a damaged one may still have. */
+const protectiveTable = 'PMBR'
 
 /**
  * Opens a disk of this machine for its erasure. On a drive that Shoal has divided, each partition must
@@ -48,8 +52,13 @@ export async function openForErasure(api: ApiClient, path: string): Promise<Eras
 async function check(
   api: ApiClient,
   path: string,
-  { size, foreign, isHalfErased, clusterId, disk }: ReturnType<Eraser['content']>,
+  content: ReturnType<Eraser['content']>,
 ): Promise<string> {
+  const { size, isHalfErased, clusterId, disk } = content
+  // Some formats leave both ends of a disk empty. An erasure that has begun may not have reached them.
+  const isUnlabelled = clusterId === undefined && !isHalfErased
+  const signature = isUnlabelled ? await readSignature(path) : null
+  const foreign = content.foreign ?? (signature === protectiveTable ? null : signature) ?? undefined
   // The size counts whole blocks, so a short file has neither been inspected nor would it be overwritten.
   if (foreign !== undefined || size === 0) {
     throw new ShoalError('refused', `${path} is not a disk of Shoal`, {

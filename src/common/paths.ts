@@ -62,6 +62,8 @@ export interface PeerPaths {
   tieBreakFile: string
   /** The network interface of each of this host's addresses. */
   portsFile: string
+  /** The path of the file that describes the media which this peer has released. */
+  releasedFile: string
   /** The path of the file that records a running drill of `shoal qualify`. */
   drillFile: string
   /** The path of the file that the daemon overwrites to prove that its system disk works. */
@@ -104,6 +106,7 @@ export function peerPaths(dir: string): PeerPaths {
     trendsFile: join(dir, 'trends.json'),
     tieBreakFile: join(dir, 'tie-break.json'),
     portsFile: join(dir, 'ports.json'),
+    releasedFile: join(dir, 'released.json'),
     drillFile: join(dir, 'drill.json'),
     writeProbe: join(dir, 'write-probe'),
     reserve: join(dir, 'meta', 'reserve'),

@@ -7,6 +7,7 @@ import { ShoalError } from '../common/errors.ts'
 import type { PeerReport } from '../common/peer-report.ts'
 import type { Hello, TaskProgress } from '../data/protocol.ts'
 import type { PeerRecord } from '../data/state.ts'
+import type { ReleasedMedia } from '../disk/released-media.ts'
 import type { Presence } from '../gossip/membership/failure-detector.ts'
 import { PeerReports } from '../services/cluster/peer-reports.ts'
 import type { Digest } from './gossip/port.ts'
@@ -16,6 +17,8 @@ export class PeerState {
   readonly tasks: TaskRegistry
   /** Liveness by peer ID according to gossip; empty if gossip is disabled. */
   presences: ReadonlyMap<number, Presence> = new Map()
+  /** Records what stays on the disks that this peer releases, once the disk service exists. */
+  releasedMedia: Pick<ReleasedMedia, 'release'> = { release: (_, erase) => erase() }
   readonly #listeners = new Set<() => void>()
   readonly #hangListeners = new Set<() => void>()
   readonly #digests = new Map<number, Digest>()

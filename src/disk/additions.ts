@@ -130,6 +130,11 @@ export class DiskAdditions {
   }
 
   async #isBlank({ path }: LocalDisk): Promise<boolean> {
+    const probe = await this.#checks.search(path).catch(() => undefined)
+    return probe?.found === null
+  }
+
+  async #hasBlankEnds({ path }: LocalDisk): Promise<boolean> {
     const probe = await this.#checks.probe(path).catch(() => undefined)
     return probe?.found === null
   }
@@ -167,6 +172,8 @@ export class DiskAdditions {
     if ((wanted.stores ?? 1) > 1) return this.#addDivided(wanted, wanted.stores!)
     const own = await this.#checks.closedDiskFor(wanted)
     if (own && !wanted.existing && (await this.#isBlank(own))) return this.#rebuild(own)
+    // The data process would format any drive whose ends are blank.
+    if (own && !wanted.existing && (await this.#hasBlankEnds(own))) throw ownDiskError(own)
     if (own) return this.#reopen(own, wanted)
     const stats = await this.#checks.checkUndivided(wanted)
     if (wanted.existing) return this.#adopt(wanted)
@@ -189,7 +196,7 @@ export class DiskAdditions {
     const adding = isDevice ? send() : withGrants(this.#init.grantDir, paths, send)
     const added = await adding.catch(async thrown => {
       // The caller needs the original error, not that of the cleanup.
-      await this.#undoAdd(wanted.path, stats, toShoalError(thrown)).catch(() => undefined)
+      await this.#undoAdd(wanted, stats, toShoalError(thrown)).catch(() => undefined)
       throw thrown
     })
     const label = wanted.log === undefined ? undefined : await logLabelAt(wanted.log)
@@ -254,7 +261,11 @@ export class DiskAdditions {
    * Ends the task of a failed `add`, and removes or shortens the file that it created or extended.
    * `before` describes the path before the attempt.
    */
-  async #undoAdd(path: string, before: Stats | undefined, error: ShoalError): Promise<void> {
+  async #undoAdd(
+    { path, wipe }: NewDisk,
+    before: Stats | undefined,
+    error: ShoalError,
+  ): Promise<void> {
     if (!definiteFailures.includes(error.code)) return
     this.#init.failTask(path, error.message)
     const [state, local] = await Promise.all([this.#cluster.state(0), this.#local()])
@@ -263,6 +274,7 @@ export class DiskAdditions {
     if (before === undefined) await rm(await realpath(path))
     else if (before.isFile() && (await stat(path)).size > before.size)
       await truncate(path, before.size)
+    if (before !== undefined && !wipe) this.#checks.released.abandon(path)
   }
 
   /** Adopts an existing store: from another peer, after a restore from disks, or under a new path. */

@@ -16,6 +16,7 @@ import type { ClusterState, DiskClass, DiskRecord } from '../data/state.ts'
 import { countReplicas } from '../state/holdings.ts'
 import { newKey } from '../state/keys.ts'
 import { checkBacking, checkSectorSize } from './backing.ts'
+import { describeData, readSignature, searchContents } from './contents.ts'
 import { ownPartitionsOf } from './divided-drive.ts'
 import {
   clusterDiskError,
@@ -27,10 +28,14 @@ import {
 import { listBlockDevices } from './lsblk.ts'
 import { plannedPartitions } from './partitioning.ts'
 import { noSuchDisk, notADisk, requireAbsolute, requireDirectory } from './path-checks.ts'
+import { ReleasedMedia } from './released-media.ts'
 import { requireZone } from './zone-check.ts'
 
 /** States in which a local store may be closed. Its disk may have reappeared under another path. */
 const notServingStates = ['opening', 'failed', 'fenced', 'stalled']
+
+/** What the data process reports for a medium whose ends have data, but no signature that it knows. */
+const unrecognized = 'unrecognized data'
 
 /** How long `add` waits for the end of a removal. The data process allows 10 s to close the store. */
 const releaseMs = 15_000
@@ -66,16 +71,20 @@ export interface NewDiskChecksInit {
   selfId: () => number | null
   /** Returns the ID of the disk at `path` in this peer's disk list. */
   listedAt: (path: string) => number | undefined
+  /** The path of the file of `ReleasedMedia`. */
+  releasedFile: string
 }
 
 /** The checks of the paths on this peer. */
 export class NewDiskChecks {
+  readonly released: ReleasedMedia
   readonly #cluster: ClusterPort
   readonly #init: NewDiskChecksInit
 
   constructor(cluster: ClusterPort, init: NewDiskChecksInit) {
     this.#cluster = cluster
     this.#init = init
+    this.released = new ReleasedMedia(init.releasedFile, path => this.probe(path))
   }
 
   /**
@@ -90,7 +99,7 @@ export class NewDiskChecks {
     if (!stats && size === null) throw noSuchDisk(path)
     if (!stats) await requireDirectory(dirname(path))
     await this.checkBacking(path)
-    if (stats) refuseProbe({ path, size, class: null, wipe: false }, await this.probe(path))
+    if (stats) refuseProbe({ path, size, class: null, wipe: false }, await this.search(path))
     if (!stats || stats.isFile()) checkDiskSize(Math.max(size ?? 0, stats?.size ?? 0))
     return null
   }
@@ -98,16 +107,17 @@ export class NewDiskChecks {
   /**
    * Checks that nothing of this cluster needs the block device or file at `path`, which is to become
    * a cache. Returns what it holds, or null if it is a file that can be created with `size` bytes.
+   * With `wipe`, only its ends are read.
    * @throws ShoalError as `DiskAdditions.add` does.
    */
-  async checkUnneeded(path: string, size: number | null): Promise<DiskProbe | null> {
+  async checkUnneeded(path: string, size: number | null, wipe: boolean): Promise<DiskProbe | null> {
     await this.#refuseOwnDisk(path)
     const stats = await statDisk(path)
     if (stats && !stats.isFile() && !stats.isBlockDevice()) throw notADisk(path, stats)
     if (!stats && size === null) throw noSuchDisk(path)
     await this.checkBacking(path)
     if (!stats) return null
-    const probe = await this.probe(path)
+    const probe = await (wipe ? this.probe(path) : this.search(path))
     await this.#refuseClusterData(path, probe)
     return probe
   }
@@ -130,7 +140,7 @@ export class NewDiskChecks {
     const stats = await statDisk(path)
     if (stats && !stats.isFile() && !stats.isBlockDevice()) throw notADisk(path, stats)
     await this.checkBacking(path)
-    if (wanted.log !== undefined) await this.#checkLog(wanted.log, path)
+    if (wanted.log !== undefined) await this.#checkLog(wanted.log, wanted)
     if (stats && existing) return stats
     if (stats) await this.#refuseExistingData(wanted, stats.isBlockDevice())
     else if (size === null || existing) throw noSuchDisk(path)
@@ -190,6 +200,7 @@ export class NewDiskChecks {
       if (id === undefined) return true
       return (await this.#cluster.state(0)).disks.some(one => one.id === id) || undefined
     })
+    await this.released.settled()
   }
 
   async #refuseOwnDisk(path: string): Promise<void> {
@@ -218,11 +229,9 @@ export class NewDiskChecks {
     }
   }
 
-  /**
-   * Checks the path of a new log device. The data process checks its size, and any contents that
-   * are not of this cluster.
-   */
-  async #checkLog(log: string, disk: string): Promise<void> {
+  /** Checks the path and the contents of a new log device. The data process checks its size. */
+  async #checkLog(log: string, wanted: NewDisk): Promise<void> {
+    const disk = wanted.path
     requireAbsolute(log)
     const stats = await statDisk(log)
     const next = 'choose a partition of an SSD: shoal disk scan'
@@ -231,11 +240,16 @@ export class NewDiskChecks {
     if (findOverlap(await layersOf(log), await layersOf(disk)))
       throw new ShoalError('bad_request', `the log device ${log} overlaps ${disk}`, { next })
     await this.checkBacking(log)
-    await this.#refuseClusterData(log, await this.probe(log))
+    const probe = await (wanted.wipe ? this.probe(log) : this.search(log))
+    await this.#refuseClusterData(log, probe)
+    if (probe.refusal === null || wanted.wipe) return
+    throw new ShoalError('refused', `${log} cannot be the log device: ${probe.refusal}`, {
+      next: `to destroy the contents of both devices, add: --wipe --confirm ${shellQuote(disk)}`,
+    })
   }
 
   async #refuseExistingData(wanted: NewDisk, isDevice: boolean): Promise<void> {
-    const probe = await this.probe(wanted.path)
+    const probe = await (wanted.wipe ? this.probe(wanted.path) : this.search(wanted.path))
     if (isDevice) checkDiskSize(probe.size)
     await this.#refuseClusterData(wanted.path, probe)
     if (isDevice && probe.found !== null && (await this.isVacated(wanted))) return
@@ -249,7 +263,7 @@ export class NewDiskChecks {
     const partitions = await ownPartitionsOf(drive)
     for (const path of partitions ?? []) {
       await this.#awaitRelease(path)
-      const probe = await this.probe(path).catch(() => undefined)
+      const probe = await this.search(path).catch(() => undefined)
       if (probe?.found !== null) return false
     }
     return partitions !== null
@@ -273,7 +287,26 @@ export class NewDiskChecks {
     throw clusterDiskError(path, state, known, known.peer === this.#init.selfId())
   }
 
-  /** Inspects a disk. If it cannot be opened, the error names what is using it where possible. */
+  /**
+   * Searches a whole medium for data. Only this may decide that one can be formatted without `--wipe`.
+   * @throws ShoalError as `probe` and `searchContents` do.
+   */
+  async search(path: string): Promise<DiskProbe> {
+    const probe = await this.probe(path)
+    if (probe.found?.type === unrecognized)
+      return holding(probe, (await readSignature(path)) ?? unrecognized)
+    if (probe.found !== null) return probe
+    const contents = await searchContents(path, probe.size)
+    const data = describeData(contents)
+    return data === null || (await this.released.isUnchanged(contents))
+      ? probe
+      : holding(probe, data)
+  }
+
+  /**
+   * Inspects both ends of a disk. If it cannot be opened, the error names what is using it where
+   * possible.
+   */
   async probe(path: string): Promise<DiskProbe> {
     try {
       return await this.#cluster.data.request('disk.probe', { path })
@@ -323,6 +356,11 @@ export function diskOfStore(state: ClusterState, found: object): DiskRecord | un
   const { cluster_id, disk_id, store_uuid } = found as Record<string, unknown>
   if (cluster_id !== state.cluster_id) return undefined
   return state.disks.find(disk => disk.id === disk_id && disk.store === store_uuid)
+}
+
+function holding(probe: DiskProbe, type: string): DiskProbe {
+  const refusal = `it holds ${type}; '--wipe --confirm PATH' destroys that`
+  return { ...probe, found: { type }, refusal }
 }
 
 function refuseProbe(wanted: NewDisk, probe: DiskProbe): void {

@@ -44,7 +44,7 @@ export class ReadCache {
         next: 'to replace it, first run: shoal cache remove',
       })
     }
-    const probe = await this.#disks.checks.checkUnneeded(wanted.path, wanted.size)
+    const probe = await this.#disks.checks.checkUnneeded(wanted.path, wanted.size, wanted.wipe)
     if (probe) refuseContents(wanted, probe)
     const send = () => data.request('cache.add', wanted)
     if (probe?.kind === 'raw') return send()
@@ -62,7 +62,8 @@ export class ReadCache {
    */
   async remove(): Promise<LocalCache> {
     const cache = await this.show()
-    await this.#cluster.data.request('cache.remove', {})
+    const remove = () => this.#cluster.data.request('cache.remove', {})
+    await this.#disks.checks.released.release(cache.path, remove)
     return cache
   }
 }

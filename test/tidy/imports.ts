@@ -119,7 +119,7 @@ const exceptions: Record<string, readonly string[]> = {
   'src/commands/backup/restore.ts': ['clients/restore'],
   'src/cli/daemon-main.ts': ['daemon'],
   'src/cli/host-certificates.ts': ['services/remote-api/x509'],
-  'src/cli/erase-disk.ts': ['native', 'disk/divided-drive'],
+  'src/cli/erase-disk.ts': ['native', 'disk/contents', 'disk/divided-drive'],
   'src/cli/format/rescue.ts': ['data/generated'],
   'src/cli/import/live-move.ts': ['drivers/hypervisors'],
   'src/cli/rescue.ts': ['native', 'data/generated'],
@@ -135,6 +135,7 @@ const exceptions: Record<string, readonly string[]> = {
   'src/commands/qualify.ts': ['clients/qualify'],
   'src/clients/qualify/unused-drive.ts': [
     'disk/backing',
+    'disk/contents',
     'disk/write-cache',
     'native',
     'services/qualify',

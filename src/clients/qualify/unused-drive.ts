@@ -5,6 +5,7 @@ import { ShoalError } from '../../common/errors.ts'
 import { type Layer, layersOf } from '../../common/os/device-stack.ts'
 import { systemRandom } from '../../common/random.ts'
 import { findVolumeDevice } from '../../disk/backing.ts'
+import { describeData, searchContents } from '../../disk/contents.ts'
 import { askDrive, drivesUnder } from '../../disk/write-cache.ts'
 import { native } from '../../native.ts'
 import { readFlushes } from '../../services/qualify/probes.ts'
@@ -46,6 +47,13 @@ function findData(region: Buffer, start: number): number | undefined {
     if (!isBlank && region.readBigUInt64LE(at + 8) !== BigInt(start + at)) return start + at
   }
   return undefined
+}
+
+function holdsError(path: string, data: string): ShoalError {
+  return new ShoalError('refused', `${path} cannot be tested`, {
+    why: `it holds ${data}`,
+    next: 'if nothing needs that data, erase the whole drive with blkdiscard --zeroout',
+  })
 }
 
 /** A blank drive, which is held exclusively for as long as this object exists. */
@@ -93,6 +101,7 @@ export class UnusedDrive {
    */
   async qualify(request: Pick<QualifyRequest, 'runtimeMs' | 'note' | 'signal'>): Promise<Report> {
     request.note('checking that the drive is blank')
+    await this.#refuseContents()
     await this.#refuseData(request.signal)
     const found = await drivesUnder(this.#path)
     const nodes = found.map(one => one.node)
@@ -130,6 +139,12 @@ export class UnusedDrive {
     })
   }
 
+  /** Refuses a drive with data anywhere, because the zeros that the test overwrites may belong to that. */
+  async #refuseContents(): Promise<void> {
+    const data = describeData(await searchContents(this.#path, this.#claim.content().size))
+    if (data !== null) throw holdsError(this.#path, data)
+  }
+
   /**
    * Refuses a drive that has data in the regions to be overwritten. Blank ends prove little: some
    * programs use a drive without a signature.
@@ -149,11 +164,7 @@ export class UnusedDrive {
           })
         }
         const position = findData(region, start)
-        if (position === undefined) continue
-        throw new ShoalError('refused', `${this.#path} cannot be tested`, {
-          why: `it holds data at byte ${position}`,
-          next: 'if nothing needs that data, erase the whole drive with blkdiscard --zeroout',
-        })
+        if (position !== undefined) throw holdsError(this.#path, `data at byte ${position}`)
       }
     } finally {
       await file.close()

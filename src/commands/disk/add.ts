@@ -19,7 +19,7 @@ import { parseSize } from '../../common/units.ts'
 export default class DiskAdd extends ChangeCommand {
   static override summary = 'Add a block device, partition or file as a disk'
   static override description =
-    'A disk that contains a file system, a partition table or the store of another cluster ' +
+    'A disk on which blkid or a sample of 80MiB finds data, such as the store of another cluster, ' +
     'is refused unless --wipe is given. With --size, a file of that size is created at the ' +
     'path. A rotating disk should have a partition of an SSD as its --log device, with 0.5 % of ' +
     "the disk's size plus 8GiB. The disk is lost if its log device is. The command asks first if the disk would worsen existing volumes."

@@ -374,6 +374,7 @@ function diskServices(init: ServicesInit, health: DiskHealthMonitor) {
   const { cluster, paths, peer } = init
   const disks = new Disks(cluster, {
     grantDir: paths.grantDir,
+    releasedFile: paths.releasedFile,
     smart: () => smartData(init, health),
     whyHealthUnknown: disk => health.whyUnknown(disk),
     used: () => peer.reports().byDisk(disk => disk.used_bytes),
@@ -385,6 +386,7 @@ function diskServices(init: ServicesInit, health: DiskHealthMonitor) {
     listFault: () => diskListFault(paths.dir)?.why ?? null,
     listedAt: path => listedDiskAt(paths.dir, path),
   })
+  peer.releasedMedia = disks.checks.released
   return {
     disks,
     cache: new ReadCache(cluster, disks, paths.grantDir),

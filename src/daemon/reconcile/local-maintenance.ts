@@ -85,7 +85,8 @@ export class LocalMaintenance {
 
   async #releaseDisk(disk: number, path: string): Promise<void> {
     try {
-      await this.#cluster.data.request('disk.remove', { disk_id: disk })
+      const remove = () => this.#cluster.data.request('disk.remove', { disk_id: disk })
+      await this.#peer.releasedMedia.release(path, remove)
       this.#log.info({ disk, path }, 'released a removed disk')
     } catch (thrown) {
       if (!(thrown instanceof ShoalError) || thrown.code !== 'io') throw thrown

@@ -1,5 +1,6 @@
 // Adds, grows, drains and removes disks, and rebuilds a lost one. The data of a volume must follow.
 import { readFileSync, statSync, writeFileSync } from 'node:fs'
+import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -50,8 +51,17 @@ test('a drained disk is removed without --force, and can then be erased', async 
   const isGone = async () => (await api().call('disk.list')).every(one => one.id !== old.id)
   await until('the removal', isGone)
   const erase = () => demo.shoal('p1', 'disk', 'erase', old.path, '--confirm', old.path)
-  // The store is closed a moment after the disk has left the list.
-  await until('the erasure', async () => (await erase()).code === 0)
+  // The store is closed a moment after the disk has left the list. What it leaves needs no --wipe.
+  const preview = () => demo.shoal('p1', 'disk', 'add', old.path, '--dry-run')
+  await until('the release', async () => (await preview()).code === 0)
+  const writeMagic = async (magic: string) => {
+    await using file = await open(old.path, 'r+')
+    await file.write(Buffer.from(magic, 'hex'), { position: MiB })
+  }
+  await writeMagic('0dd001c003')
+  assert.match((await erase()).stderr, 'it holds VMFS_volume_member')
+  await writeMagic('0000000000')
+  assert.is((await erase()).code, 0)
   assert.ok(readFileSync(old.path).equals(Buffer.alloc(statSync(old.path).size)))
 
   // This is what an interruption leaves.

@@ -85,6 +85,9 @@ test('a drive whose disks have left needs no --wipe, unless a partition has data
   await until('the release', async () => (await tool('mkfs.ext4', '-qF', `${drive}p3`)) !== null)
   assert.match(await site.run(`disk add ${drive} --class hdd`, exitCode.conflict), '--wipe')
   await tool('dd', 'if=/dev/zero', `of=${drive}p3`, 'bs=1M', 'count=16', 'conv=fsync')
+  // The rest of that file system is still there.
+  assert.match(await site.run(`disk add ${drive} --class hdd`, exitCode.conflict), '--wipe')
+  await tool('blkdiscard', '--zeroout', `${drive}p3`)
   await site.run(`disk add ${drive} --class hdd`)
   assert.equal(
     (await disksOnDrive()).map(one => one.path),

@@ -166,7 +166,8 @@ for (const fault of ['read', 'write', 'hang'] as const) {
       fault === 'hang' ? [] : [{ iotype: fault, offset: MiB }],
     )
     try {
-      await shoal('cache', 'add', path)
+      // A device that cannot be read completely does not count as blank.
+      await shoal('cache', 'add', path, ...(fault === 'read' ? ['--wipe', '--confirm', path] : []))
       if (fault === 'hang') {
         await warm(uri, read(1))
         disk.stall()

@@ -30,6 +30,7 @@ function disksOf(state: ClusterState, self: number, ...failed: number[]): Disks 
   const storeState = (id: number) => (failed.includes(id) ? 'failed' : 'open')
   return new Disks(cluster as unknown as ClusterPort, {
     grantDir: '/nonexistent',
+    releasedFile: '',
     smart: () => ({ disks: new Map(), nowMs: 0 }),
     whyHealthUnknown: () => null,
     used: () => [],
