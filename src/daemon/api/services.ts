@@ -350,7 +350,7 @@ function statsService({ cluster, clock, peer, gossip, paths }: ServicesInit): St
     clock,
     selfId: () => peer.peerId,
     threads: () => readThreads(new DataProcess(paths).pid),
-    measureRemote: (id, windowMs) => gossip.measureIo(id, windowMs),
+    measureRemote: (peers, windowMs) => gossip.measureIo(peers, windowMs),
   })
 }
 
