@@ -277,9 +277,14 @@ api('a non-empty disk is refused with a hint to wipe it', async ({ fixture }) =>
   const next = `to destroy its contents: shoal disk add ${path} --wipe --confirm ${path}`
   assert.is(error.next, next)
   const log = `${path}-log`
-  writeFileSync(log, '')
-  const full = fixture.api.call('disk.add', { body: { ...body, log, encrypt: true } })
-  assert.match((await failure(full, 'refused')).next ?? '', `--log ${log} --encrypt --wipe`)
+  writeFileSync(log, Buffer.alloc(4096))
+  const addWithLog = () =>
+    failure(fixture.api.call('disk.add', { body: { ...body, log, encrypt: true } }), 'refused')
+  assert.match((await addWithLog()).next ?? '', `both devices, add: --wipe --confirm ${path}`)
+  const used = fixture.data.overrides.get('disk.probe')!
+  const blank = { size: 4096, kind: 'raw', found: null, refusal: null }
+  fixture.data.overrides.set('disk.probe', params => (params.path === log ? blank : used(params)))
+  assert.match((await addWithLog()).next ?? '', `--log ${log} --encrypt --wipe`)
   const added = await fixture.api.call('disk.add', { body: { ...body, wipe: true } })
   assert.is(added.peer, 'p1')
   await failure(fixture.api.call('disk.add', { body: { ...body, path: 'rel' } }), 'bad_request')

@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # PostgreSQL in Debian's Docker, on volumes that have its data already. all.sh runs this.
 # SHOAL_VM_POSTGRES: the directory of PostgreSQL's programs.
 . "$SHOAL_ROOT/test/vm/scripts/containers/lib.sh"

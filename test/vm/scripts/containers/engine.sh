@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Starts containerd for the script that includes this after lib.sh, and lets it start a Docker engine.
 
 docker() { /usr/bin/docker "$@"; }
@@ -14,7 +15,7 @@ start_engine() {
   engine=$!
   until_true 600 curl -sf --unix-socket /run/docker.sock http://docker/_ping || die "no engine"
 }
-stop_engine() { kill "-$1" $engine; wait $engine 2>/dev/null || true; }
+stop_engine() { kill "-$1" "$engine"; wait "$engine" 2>/dev/null || true; }
 
 mkdir -p /var/lib/docker
 mount -t tmpfs tmpfs /var/lib/docker
