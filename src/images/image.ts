@@ -152,7 +152,8 @@ export function isPacking(container: string | undefined): container is string {
  */
 async function refuseFalseRaw(path: string): Promise<void> {
   const container = await containerOfFile(path)
-  const title = isPacking(container) ? `a ${container} file` : (await foreignFormatOf(path))?.title
+  const packed = isPacking(container) ? `a ${container} file` : undefined
+  const title = (await foreignFormatOf(path))?.title ?? packed
   if (title === undefined) return
   throw new ShoalError('refused', `${path} does not look like a raw image, but like ${title}`, {
     next: 'if it is packed, omit --format or give it its usual ending, such as .gz; if the disk itself begins like that, add --force',
@@ -163,6 +164,8 @@ async function refuseFalseRaw(path: string): Promise<void> {
 async function refusePacked(path: string): Promise<void> {
   const container = await containerOfFile(path)
   if (!isPacking(container)) return
+  const foreign = await foreignFormatError(path)
+  if (foreign) throw foreign
   const isStream = ['Shoal stream', 'rbd diff'].includes(container)
   const remedy = isStream
     ? 'pass it to "shoal snapshot receive"'
