@@ -46,7 +46,7 @@ export class ServiceMark {
 
   /** Writes the mark once. @throws The error of the file system, after which it can be repeated. */
   set(): Promise<void> {
-    this.#writing ??= writeFile(this.#path, '', { flush: true }).catch(thrown => {
+    this.#writing ??= writeFile(this.#path, '', { mode: 0o600, flush: true }).catch(thrown => {
       this.#writing = undefined
       throw thrown
     })
