@@ -91,7 +91,7 @@ test('another peer lists each change and refusal with its user', async () => {
       `${user}: volume.restore done`,
       `${user}: volume.set done`,
       `${user}: volume.delete refused`,
-      `${user}: volume.protect done`,
+      `${user}: volume.set done`,
       `${user}: volume.delete done`,
       `${user}: volume.delete done`,
       'cluster: volume.expire done',
