@@ -52,7 +52,8 @@ const invocation =
   /(?:^|[|;(]|&&|ssh \w+) *(?:bin\/)?shoal((?: +(?:"[^"]*"|'[^']*'|[^\s|;&<>()#])+)+)/g
 
 function invocationsIn(path: string, line: string): Example[] {
-  return [...line.matchAll(invocation)].map(([, rest]) => {
+  // The number of a redirected file descriptor is no argument.
+  return [...line.replace(/ \d(?=>)/g, ' ').matchAll(invocation)].map(([, rest]) => {
     const words = rest!.match(/(?:"[^"]*"|'[^']*'|\S)+/g)!
     return { path, words: words.map(word => word.replace(/["']/g, '')) }
   })

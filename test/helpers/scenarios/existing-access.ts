@@ -29,7 +29,7 @@ export class ExistingAccess {
     this.#iscsi = iscsi
   }
 
-  /** Adds the tokens, and exports of snapshots on the common socket and on one of its own. */
+  /** Adds the tokens, and exports of snapshots. */
   static async create(demo: ModelledCluster, iscsi: FrozenContents['iscsi']) {
     const access = new ExistingAccess(demo, iscsi)
     for (const name of Object.keys(tokens) as (keyof typeof tokens)[]) {
@@ -38,7 +38,7 @@ export class ExistingAccess {
     }
     for (const [peer, ...args] of [
       ['p2', 'plain@first'],
-      ['p3', 'secret@first', '--own-socket'],
+      ['p3', 'secret@first'],
     ]) {
       const { uri } = await demo.json<{ uri: string }>(peer!, 'export', 'create', ...args)
       access.#uris.set(args[0]!, uri)
