@@ -232,7 +232,7 @@ export class UpgradeSteps {
     await demo.run('export delete lun --force')
     await demo.put('lun', 77, noise(77, blockBytes))
     const snapshot = await demo.backUp('lun', 'nas')
-    await far.run(`backup target add nas file://${join(demo.dir, 'backups')}`)
+    await far.run(`backup target add nas file://${join(demo.dir, 'backups')} --no-encrypt`)
     await far.run(`backup restore nas/lun@${snapshot} lun --policy three --wait`)
     await far.assertContent('lun', demo.images.get('lun')!)
     await demo.on('p1', 'backup restore bucket/secret from-bucket --policy three --encrypt --wait')
