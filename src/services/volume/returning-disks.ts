@@ -8,7 +8,10 @@ import { type ClusterState, type DiskRecord, peerName, policyById } from '../../
 import { livenessOf } from '../cluster/liveness.ts'
 import { diskFacts, isOffline } from './recovery.ts'
 
-/** How long to wait for a return to be recorded, or for the last answer of a stopped peer to expire. */
+/**
+ * How long a peer is watched before it counts as absent. That covers the first probes of a data process that
+ * has just started, as after a cluster recovery, and the last answer of a peer that has just stopped.
+ */
 const settleMs = 5_000
 
 /** The cluster state, and the observations with which a recovery may be planned. */
@@ -34,22 +37,23 @@ export class AbsenceCheck {
    */
   async confirm(policiesOf: (state: ClusterState) => readonly number[]): Promise<Evidence> {
     const cluster = this.#cluster
-    let refusal: ShoalError | undefined
-    const evidence = await cluster.until(settleMs, async () => {
+    let last!: Evidence & { returning?: DiskRecord | undefined }
+    await cluster.until(settleMs, async () => {
       const [state, seen] = await Promise.all([cluster.state(), this.#observe()])
-      const needed = missedDisks(state, seen, policiesOf(state))
-      if (needed.length === 0) return { state, seen }
+      const doubtful = missedDisks(state, seen, policiesOf(state)).filter(disk =>
+        mayReturn(state, seen, disk),
+      )
+      last = { state, seen }
+      if (doubtful.length === 0) return true
       // Another peer may reach one that this peer cannot.
       const paths = await cluster.data.request('net.paths', { elsewhere: true })
       const self = seen.self ?? null
       const { isRunning } = livenessOf(state, { self, paths, presenceOf: () => 'down' })
-      const returning = needed.find(disk => isRunning(disk.peer) && mayReturn(state, seen, disk))
-      if (!returning) return { state, seen }
-      refusal = returningError(state, returning)
+      last.returning = doubtful.find(disk => isRunning(disk.peer))
       return undefined
     })
-    if (!evidence) throw refusal
-    return evidence
+    if (last.returning) throw returningError(last.state, last.returning)
+    return last
   }
 }
 
@@ -71,9 +75,10 @@ function missedDisks(
 /** Returns whether a running peer has yet to report that it cannot use the disk. */
 function mayReturn(state: ClusterState, seen: Observations, disk: DiskRecord): boolean {
   const store = seen.storeState(disk.id)
-  if (store !== undefined) return !isOutOfService(store)
+  // Without a leader a store fails to open, so the report of a peer that is not back yet says nothing.
+  if (state.peers.some(peer => peer.id === disk.peer && peer.state === 'down')) return true
   // The report of a peer that is in service omits only the disks that it does not have.
-  return state.peers.some(peer => peer.id === disk.peer && peer.state === 'down')
+  return store !== undefined && !isOutOfService(store)
 }
 
 function returningError(state: ClusterState, disk: DiskRecord): ShoalError {

@@ -155,8 +155,7 @@ async function restoreOnlyVoter(): Promise<void> {
   assert.match(await vouched.then(JSON.stringify, String), 'is outdated')
   assert.not.match(await readOutput('read 0 4k'), 'exit 0')
   await demo.json('p1', 'cluster', 'recover', '--allow-data-loss', '--confirm', 'demo')
-  // The second server had left its PGs when it stopped.
-  await adviceFor('last_copy_lost_writes')
+  // For a moment, the status calls the second server down and advises this, which must discard nothing.
   await recoverPolicy()
   await readOnceServed(0xbb)
 }

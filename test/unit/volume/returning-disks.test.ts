@@ -32,7 +32,7 @@ const recoverPolicy = (accept: string | null = null) =>
 
 test('a plan is neither made nor executed while the peer answers', async () => {
   answeredAgoMs = null
-  const [ofVolume, ofPolicy] = [await recoverVolume(), await recoverPolicy()]
+  const [ofVolume, ofPolicy] = await Promise.all([recoverVolume(), recoverPolicy()])
   assert.ok(ofVolume.groups > 0 && ofPolicy.resumed > 0)
 
   answeredAgoMs = 100
@@ -47,14 +47,24 @@ test('a plan is neither made nor executed while the peer answers', async () => {
   assert.not.match(JSON.stringify(fixture.data.proposals), 'pg_promote')
 })
 
-test('a peer that returns during the request leaves nothing to recover', async () => {
+test('a peer that no probe has reached yet, and that returns meanwhile, leaves nothing to recover', async () => {
+  const probed = Promise.withResolvers<void>()
+  fixture.data.overrides.set('net.paths', () => {
+    probed.resolve()
+    return []
+  })
   const plan = recoverPolicy()
+  await probed.promise
   await fixture.mutate(state => Object.assign(state.peers[2]!, { state: 'in' }))
   const { resumed, abandoned } = await plan
   assert.equal([resumed, abandoned], [0, 0])
 })
 
 test('a disk that its running peer reports as failed can be given up', async () => {
+  await fixture.mutate(state => {
+    state.peers[2]!.state = 'in'
+    state.disks[2]!.state = 'down'
+  })
   fixture.peer.recordDigest(3, {
     disks: [{ id: 3, state: 'failed' }],
     scrubs: [],
