@@ -29,6 +29,11 @@ export interface ServerValues {
  */
 export function resolveServer(flags: ServerValues, envToken: string | undefined): Server {
   const { server, 'token-file': tokenFile, 'ca-file': caFile } = flags
+  // The parser takes an empty variable for an absent one, and the command would reach another cluster.
+  if (!server && process.env.SHOAL_SERVER === '')
+    throw new ShoalError('usage', 'SHOAL_SERVER is empty', {
+      next: 'set it to the address of a daemon, or unset it to use the local one',
+    })
   if (!server?.startsWith('https://')) return serverSocket(server)
   const token = tokenFile
     ? followFile('--token-file', tokenFile, parseToken)

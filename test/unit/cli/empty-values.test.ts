@@ -4,6 +4,7 @@ import { test } from 'uvu'
 import * as assert from 'uvu/assert'
 import { parseDaemonFlags } from '../../../src/cli/daemon-main.ts'
 import { loadCommands } from '../../../src/cli/main.ts'
+import { resolveServer } from '../../../src/cli/server-address.ts'
 import { packageRoot } from '../../../src/common/version.ts'
 
 /** The values that mean something when they are empty, or that another program passes on. */
@@ -68,6 +69,16 @@ test('so does an entry of a list, and a further argument', async () => {
 test('the daemon leaves an empty value to the parser of the commands', () => {
   assert.ok(parseDaemonFlags(['--dir', 'peer']))
   assert.is(parseDaemonFlags(['--dir', '']), undefined)
+})
+
+test('an empty SHOAL_SERVER does not select the local daemon', () => {
+  process.env.SHOAL_SERVER = ''
+  try {
+    assert.throws(() => resolveServer({}, undefined), /SHOAL_SERVER is empty/)
+    assert.ok(resolveServer({ server: 'https://p1' }, 'token'))
+  } finally {
+    delete process.env.SHOAL_SERVER
+  }
 })
 
 test.run()
