@@ -14,6 +14,7 @@ export default class ClusterVouch extends ShoalCommand {
   async run(): Promise<void> {
     const { flags } = await this.parse(ClusterVouch)
     const vouched = await this.client(flags).call('cluster.vouch')
-    this.print(flags.json, vouched, () => `${vouched.peer} may continue with its own data`)
+    this.print(flags.json, vouched, () => `vouched for ${vouched.peer}`)
+    this.note('next, check whether it needs anything else to continue: shoal status')
   }
 }
