@@ -156,7 +156,8 @@ async function restoreOnlyVoter(): Promise<void> {
   assert.not.match(await readOutput('read 0 4k'), 'exit 0')
   await demo.json('p1', 'cluster', 'recover', '--allow-data-loss', '--confirm', 'demo')
   // For a moment, the status calls the second server down and advises this, which must discard nothing.
-  await recoverPolicy()
+  // It is refused while the disk of that server is being opened.
+  await until('the recovery of the policy', () => recoverPolicy().then(Boolean, () => false))
   await readOnceServed(0xbb)
 }
 
