@@ -7,6 +7,7 @@ import { accessRoutes } from './routes/access.ts'
 import { alertRoutes } from './routes/alerts.ts'
 import { authorityRoutes } from './routes/authority.ts'
 import { backupExportRoutes } from './routes/backup-exports.ts'
+import { backupTargetRoutes } from './routes/backup-targets.ts'
 import { backupRoutes } from './routes/backups.ts'
 import { benchRoutes } from './routes/bench.ts'
 import { cacheRoutes } from './routes/cache.ts'
@@ -35,6 +36,7 @@ import { projectRoutes } from './routes/projects.ts'
 import { qualifyRoutes } from './routes/qualify.ts'
 import { recycleBinRoutes } from './routes/recycle-bin.ts'
 import { replicaRoutes } from './routes/replicas.ts'
+import { restoreRoutes } from './routes/restores.ts'
 import { scheduleRoutes } from './routes/schedules.ts'
 import { scrubRoutes } from './routes/scrubs.ts'
 import { shareRoutes } from './routes/shares.ts'
@@ -69,7 +71,9 @@ export const routes = {
   ...importRoutes,
   ...mirrorRoutes,
   ...replicaRoutes,
+  ...backupTargetRoutes,
   ...backupRoutes,
+  ...restoreRoutes,
   ...backupExportRoutes,
   ...clusterRestoreRoutes,
   ...scheduleRoutes,

@@ -153,6 +153,8 @@ export interface Services extends FloatingOperations {
   authority: AuthorityRotation
   exposure: (peer: string) => Promise<ExposureView>
   forwarder: Forwarder
+  /** Names the voter to which a request that needs credentials goes, unless this peer can serve it. */
+  voterToAsk: (opensTarget: boolean) => Promise<string | undefined>
   /** Whether a token may do what `requireLocalCaller` guards. */
   allowsRemoteProvisioning: boolean
   clock: Clock

@@ -1,5 +1,6 @@
 // Runs the recurring background work of the control process. A `Loop` owns the timer of one task.
-// `Loops` creates them, and owns their failures, which it logs and `shoal status` reports. Work that
+// `Loops` creates them, wakes them after a change of the cluster, keeps those of the leader off the other
+// peers, and stops them. It also owns their failures, which it logs and `shoal status` reports. Work that
 // hangs is abandoned, and then counts as failed.
 import type { Clock } from './clock.ts'
 import { isOutage, ShoalError, toShoalError } from './errors.ts'
@@ -15,7 +16,38 @@ export interface LoopSpec {
   retryMs: number
   /** The shortest time between two passes, so that a burst of changes costs few. The default is 0. */
   gapMs?: number | ((hasFailed: boolean) => number)
+  /** Whether `Loops.wake` starts a pass. */
+  followsChanges?: boolean
+  /** Whether the loop continues after `Loops.stop`, until its owner stops it. */
+  outlivesOthers?: boolean
 }
+
+/** The part of the cluster state that says where a loop runs. */
+interface Leadership {
+  is_leader: boolean
+}
+
+/** What a loop needs of a `ClusterPort`. Outside of a cluster it throws, and the pass is skipped. */
+interface StateSource<S> {
+  state(maxAgeMs: number): Promise<S>
+}
+
+/** Describes a loop that acts on the cluster state `S`. */
+interface ClusterSpec<S> extends Pick<LoopSpec, 'task'> {
+  /** Whether only the leader runs the passes, or each peer of a cluster. */
+  on: 'leader' | 'member'
+  /**
+   * Runs instead of a leader's pass on the other peers, to drop what only a leader may remember. It may
+   * return the delay of the next pass.
+   */
+  onFollower?: (state: S) => unknown
+}
+
+type Pauses = Partial<Pick<LoopSpec, 'retryMs' | 'gapMs'>>
+
+/** The greatest age of the cached cluster state that a loop reads. Any change invalidates it earlier. */
+export const stateAgeMsMax = 10_000
+const defaultRetryMs = 2_000
 
 /** A task whose last attempt has failed. */
 export interface LoopFailure {
@@ -58,7 +90,7 @@ const refusalGraceMs = 60_000
  */
 const failureLifetimeMs = 600_000
 
-/** Creates the recurring background tasks of one process, and records their failures. */
+/** Creates, wakes and stops the recurring background tasks of one process, and records their failures. */
 export class Loops {
   readonly #clock: Clock
   readonly #log: Log
@@ -66,6 +98,10 @@ export class Loops {
   readonly #attempts = new Set<Attempt>()
   /** The number of abandoned attempts of each task that still have not ended. */
   readonly #abandoned = new Map<string, number>()
+  readonly #loops = new Set<Loop>()
+  readonly #changeCalls: (() => void)[] = []
+  readonly #stopCalls: (() => void)[] = []
+  #isStopped = false
 
   constructor(clock: Clock, log: Log) {
     this.#clock = clock
@@ -74,7 +110,82 @@ export class Loops {
 
   /** Returns a loop whose first pass runs when it is woken. */
   create(spec: LoopSpec): Loop {
-    return new Loop(this.#clock, this, spec)
+    const loop: Loop = new Loop(this.#clock, this, spec, () => this.#loops.delete(loop))
+    this.#loops.add(loop)
+    if (this.#isStopped && !spec.outlivesOthers) loop.stop()
+    return loop
+  }
+
+  /**
+   * Returns a loop that gets the cluster state after each change. `pass` returns the delay of the next
+   * pass if nothing changes. That state only serves to plan: a write is decided in its transaction.
+   */
+  follow<S extends Leadership>(
+    cluster: StateSource<S>,
+    spec: ClusterSpec<S> & Pauses & { pass: (state: S) => Promise<number> | number },
+  ): Loop {
+    const { task, retryMs = defaultRetryMs, gapMs = 0 } = spec
+    const pass = async () => {
+      const state = await cluster.state(stateAgeMsMax)
+      return isRunHere(spec, state)
+        ? spec.pass(state)
+        : Number(spec.onFollower?.(state) ?? Infinity)
+    }
+    return this.create({ task, pass, retryMs, gapMs, followsChanges: true })
+  }
+
+  /** Like `follow`, but each pass commits the writes of `decide`, until that returns none. */
+  reconcile<S extends Leadership, W>(
+    cluster: StateSource<S> & { change(decide: NoInfer<(state: S) => W[]>): Promise<unknown> },
+    { decide, ...spec }: ClusterSpec<S> & Pauses & { decide: (state: S) => W[] },
+  ): Loop {
+    const pass = async (state: S) => {
+      // A transaction without writes would cost a round trip to the leader.
+      if (decide(state).length === 0) return Infinity
+      await cluster.change(decide)
+      return 0
+    }
+    return this.follow(cluster, { ...spec, pass })
+  }
+
+  /** Starts a loop that gets the cluster state every `everyMs`, whether or not that has changed. */
+  poll<S extends Leadership>(
+    cluster: StateSource<S>,
+    spec: ClusterSpec<S> & { everyMs: number; pass: (state: S) => unknown },
+  ): Loop {
+    return this.repeat(spec.task, spec.everyMs, async () => {
+      const state = await cluster.state(stateAgeMsMax)
+      await (isRunHere(spec, state) ? spec.pass(state) : spec.onFollower?.(state))
+    })
+  }
+
+  /** Wakes the loops that follow the cluster. Call it after each change of the state or the sessions. */
+  wake(): void {
+    if (this.#isStopped) return
+    for (const call of this.#changeCalls) call()
+    for (const loop of this.#loops) if (loop.spec.followsChanges) loop.wake()
+  }
+
+  /** Lets each `wake` run `call`, for a reaction that cannot wait for the next pass. */
+  onChange(call: () => void): void {
+    this.#changeCalls.push(call)
+  }
+
+  /** Starts no further pass of any loop, and runs the calls of `onStop`. */
+  stop(): void {
+    this.#isStopped = true
+    for (const loop of this.#loops) if (!loop.spec.outlivesOthers) loop.stop()
+    for (const call of this.#stopCalls.splice(0)) call()
+  }
+
+  /** Lets `stop` run `call`, which ends what the passes have started, such as sockets and jobs. */
+  onStop(call: () => void): void {
+    this.#stopCalls.push(call)
+  }
+
+  /** Returns the loops that have not been stopped. */
+  specs(): LoopSpec[] {
+    return [...this.#loops].map(loop => loop.spec)
   }
 
   /** Starts a loop whose passes begin every `intervalMs`, or as often as their duration allows. */
@@ -173,14 +284,19 @@ export class Loops {
   }
 }
 
+function isRunHere<S extends Leadership>({ on }: ClusterSpec<S>, state: S): boolean {
+  return on === 'member' || state.is_leader
+}
+
 /**
  * Runs one recurring task on a timer, and continues after an exception. Its passes do not overlap,
  * unless one that was abandoned resumes.
  */
 export class Loop {
+  readonly spec: LoopSpec
   readonly #clock: Clock
   readonly #loops: Loops
-  readonly #spec: LoopSpec
+  readonly #unregister: () => void
   #cancel: () => void = () => undefined
   #isRunning = false
   #isStopped = false
@@ -189,10 +305,11 @@ export class Loop {
   #endedMs = Number.NEGATIVE_INFINITY
   #wantedMs = Number.POSITIVE_INFINITY
 
-  constructor(clock: Clock, loops: Loops, spec: LoopSpec) {
+  constructor(clock: Clock, loops: Loops, spec: LoopSpec, unregister: () => void) {
     this.#clock = clock
     this.#loops = loops
-    this.#spec = spec
+    this.spec = spec
+    this.#unregister = unregister
   }
 
   /** Requests a pass that starts within `withinMs`, or else as soon as the gap allows. */
@@ -209,15 +326,16 @@ export class Loop {
   stop(): void {
     this.#isStopped = true
     this.#cancel()
+    this.#unregister()
   }
 
   #gapMs(): number {
-    const { gapMs = 0 } = this.#spec
+    const { gapMs = 0 } = this.spec
     return typeof gapMs === 'number' ? gapMs : gapMs(this.#hasFailed)
   }
 
   async #runPass(): Promise<void> {
-    const { task, pass, retryMs } = this.#spec
+    const { task, pass, retryMs } = this.spec
     this.#isRunning = true
     this.#wantedMs = Number.POSITIVE_INFINITY
     const delayMs = await this.#loops.attempt(task, pass)

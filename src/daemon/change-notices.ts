@@ -11,6 +11,27 @@ import type { PeerState } from './peer-state.ts'
  */
 const burstGapMs = 250
 
+/**
+ * The parameters of the pause between two reactions to cluster changes: `msPerPeer` for each other
+ * peer beyond the first `peersFree`, up to `msMax`.
+ */
+const wakeGap = { peersFree: 8, msPerPeer: 100, msMax: 4_000 }
+
+/** Wakes the loops after each change. A large cluster changes often, so its followers batch that. */
+export function wakeOnChanges(loops: Loops, peer: PeerState, isLeader: () => boolean): void {
+  const gapMs = () =>
+    Math.min((peer.presences.size - wakeGap.peersFree) * wakeGap.msPerPeer, wakeGap.msMax)
+  const pass = () => {
+    loops.wake()
+    return Infinity
+  }
+  const loop = loops.create({ task: 'follow the changes', pass, retryMs: wakeGap.msMax, gapMs })
+  peer.onChange(() => {
+    if (gapMs() <= 0 || isLeader()) loops.wake()
+    else loop.wake()
+  })
+}
+
 /** Passes changes of volumes, documents and events on, and combines those that come in a burst. */
 export class ChangeNotices {
   readonly #cluster: ClusterPort
@@ -41,9 +62,5 @@ export class ChangeNotices {
     this.#cluster.invalidate()
     if (event !== 'state.changed' || data.tables.includes('outline')) this.#peer.changed()
     else if (data.tables.length > 0) this.#burst.wake()
-  }
-
-  stop(): void {
-    this.#burst.stop()
   }
 }

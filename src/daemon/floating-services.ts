@@ -54,6 +54,7 @@ export function startFloatingServices(init: FloatingServicesInit): () => Promise
   const checkPorts = async () =>
     peer.peerId !== null && ports.check(peer.peerId, clock.monotonicMs())
   const portLoop = serviceLoop(init.loops, 'watch the source ports', sourcePortCheckMs, checkPorts)
+  // A failover cannot wait for the batches in which `Loops` wakes the followers of a large cluster.
   const unsubscribe = peer.onChange(() => {
     agent.wake()
     loop.wake()

@@ -61,12 +61,18 @@ export class MachineWatch {
       mounter: new Mounter(new ApiClient(init.apiSocket), message => log.warn(message)),
       isMounting: async dir => (await this.#systemd?.isMounting(dir)) === true,
       isHeldByDriver: volume => init.devices.isHeldByDriver(volume),
-      onMount: () => this.wake(),
+      onMount: () => this.#loop.wake(),
       clock,
       log,
     })
     const pass = () => this.#pass()
-    this.#loop = loops.create({ task: 'restore the mounts', pass, retryMs: checkMs, gapMs })
+    this.#loop = loops.create({
+      task: 'restore the mounts',
+      pass,
+      retryMs: checkMs,
+      gapMs,
+      followsChanges: true,
+    })
     this.#loop.wake()
     const { writeCaches, drill } = init.services
     this.#others = [
@@ -74,13 +80,6 @@ export class MachineWatch {
       loops.repeat('watch the drill', drillCheckMs, () => drill.watch()),
       ...init.systemDisk.start(loops),
     ]
-  }
-
-  /**
-   * Schedules a check of the devices and mounts. Call it after each change of the cluster state.
-   */
-  wake(): void {
-    this.#loop.wake()
   }
 
   /** Stops all watching. Call it before the volumes are unmounted. */

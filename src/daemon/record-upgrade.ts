@@ -47,22 +47,10 @@ const upgradeSteps = new Map<number, readonly UpgradeStep[]>([
   ],
 ])
 
-/** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
-const stateAgeMsMax = 10_000
-const retryMs = 2_000
-
-/**
- * Returns the loop that converts old records after the cluster level has been raised. Wake it after
- * every change of the cluster state.
- */
-export function createRecordUpgrade(cluster: ClusterPort, loops: Loops): Loop {
-  const pass = async () => {
-    const state = await cluster.state(stateAgeMsMax)
-    if (!state.is_leader || !hasOldRecords(state)) return Infinity
-    await cluster.change(nextBatch)
-    return 0
-  }
-  return loops.create({ task: 'convert the records of the previous level', pass, retryMs })
+/** Starts the loop that converts old records after the cluster level has been raised. */
+export function startRecordUpgrade(loops: Loops, cluster: ClusterPort): Loop {
+  const task = 'convert the records of the previous level'
+  return loops.reconcile(cluster, { task, on: 'leader', decide: nextBatch })
 }
 
 /** Returns the commands of the first step that has work left, or else the one that ends the upgrade. */

@@ -57,8 +57,7 @@ export class StoppedMounts {
     this.#recorded = new Set([...this.#recorded].filter(id => ids.has(id)))
     for (const { id, volume } of this.#stopped.filter(one => !this.#recorded.has(one.id))) {
       await this.#cluster
-        .change({
-          type: 'record_event',
+        .recordEvent({
           severity: 'error',
           code: 'file_system_stopped',
           subject: `volume ${id}`,

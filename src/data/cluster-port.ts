@@ -6,7 +6,15 @@ import { type Clock, sleep, systemClock } from '../common/clock.ts'
 import { type ErrorCode, ShoalError } from '../common/errors.ts'
 import type { Random } from '../common/random.ts'
 import type { DataPort } from './client.ts'
-import type { Applied, Command, Fault, Rejection, RejectionSubject } from './command.ts'
+import type {
+  Applied,
+  Command,
+  ExpectingCommand,
+  Fault,
+  NewEvent,
+  Rejection,
+  RejectionSubject,
+} from './command.ts'
 import { levelAdvice } from './level.ts'
 import type { TimeReport } from './protocol.ts'
 import { describeRejection } from './rejection-text.ts'
@@ -190,6 +198,19 @@ export class ClusterPort {
   change(decide: Writes | Decide<Writes | Decision<unknown>>): Promise<unknown> {
     const transaction = (writes = decide) => runTransaction(this.#ledger, writes)
     return withReservations({ cluster: this, clock: this.#clock, transaction })
+  }
+
+  /**
+   * Commits a command that was derived from nothing but the version that it names.
+   * @throws As `change`; ShoalError `conflict` if the cluster has another version by now.
+   */
+  async compareAndSet(command: ExpectingCommand): Promise<Applied> {
+    return (await this.change(() => command))!
+  }
+
+  /** Adds an entry to the event log. It reports the past, and so depends on no state. @throws As `change`. */
+  async recordEvent(event: NewEvent): Promise<void> {
+    await this.change(() => ({ type: 'record_event', ...event }))
   }
 
   /**

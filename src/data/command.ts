@@ -8,6 +8,12 @@ export type * from './generated/command.ts'
 /** The command whose `type` is `T`. */
 export type CommandOf<T extends Command['type']> = Extract<Command, { type: T }>
 
+/** A command that names the version which it expects, so that the cluster rejects it on any other. */
+export type ExpectingCommand = Extract<Command, { expected: unknown }>
+
+/** The fields of an entry in the event log. */
+export type NewEvent = Omit<CommandOf<'record_event'>, 'type'>
+
 /** The fields of `update_peer`. Null leaves a field unchanged. */
 export type PeerChange = Omit<CommandOf<'update_peer'>, 'type' | 'peer'>
 

@@ -1,6 +1,6 @@
 // Adds up the read errors and corrupt blocks of this peer's disks, and drains a disk that has had too many.
 // A store counts only since it was opened, and a failing drive gets its store reopened often.
-import type { Loop, Loops } from '../common/loop.ts'
+import type { Loops } from '../common/loop.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { type Command, setDisk } from '../data/command.ts'
 import { Collection, writeCommands } from '../data/documents.ts'
@@ -30,15 +30,15 @@ interface ErrorTotals {
 /** The totals by the ID of their disk. */
 const errorTotals = new Collection<ErrorTotals>('disk-errors')
 
-/** Starts the loop that records the errors while this peer `isMember`. */
-export function watchDiskErrors(loops: Loops, cluster: ClusterPort, isMember: () => boolean): Loop {
-  return loops.repeat('count the errors of the disks', checkMs, async () => {
-    if (!isMember()) return
+/** Starts the loop that records the errors. */
+export function watchDiskErrors(loops: Loops, cluster: ClusterPort): void {
+  const pass = async (state: ClusterState) => {
     const local = await cluster.data.request('disk.list', {})
-    const state = await cluster.state(checkMs)
     if (state.reachable && planErrorTotals(state, local).length > 0)
       await cluster.change(now => planErrorTotals(now, local))
-  })
+  }
+  const task = 'count the errors of the disks'
+  loops.poll(cluster, { task, on: 'member', everyMs: checkMs, pass })
 }
 
 /** Returns the commands that add the new errors of the `local` disks, and drain those with too many. */

@@ -3,7 +3,7 @@
 import type { Clock } from '../common/clock.ts'
 import type { DiskHealth } from '../common/disk-health.ts'
 import type { Log } from '../common/log.ts'
-import type { Loop, Loops } from '../common/loop.ts'
+import type { Loops } from '../common/loop.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { LocalDisk } from '../data/protocol.ts'
 import { peerName } from '../data/state.ts'
@@ -48,7 +48,6 @@ const tickMs = 10_000
 export class DiskHealthMonitor {
   readonly #init: DiskHealthMonitorInit
   readonly #disks = new Map<number, Watched>()
-  #loop: Loop | undefined
 
   constructor(init: DiskHealthMonitorInit) {
     this.#init = init
@@ -56,13 +55,9 @@ export class DiskHealthMonitor {
 
   start(log: Log, loops: Loops): void {
     if (this.#init.intervalMs === 0) return
-    this.#loop = loops.repeat('poll the disks', tickMs, () => {
+    loops.repeat('poll the disks', tickMs, () => {
       void loops.attempt('check the health of the disks', () => this.check(log))
     })
-  }
-
-  stop(): void {
-    this.#loop?.stop()
   }
 
   /** Yields the ID and health of each disk that has been read. */
@@ -140,8 +135,7 @@ export class DiskHealthMonitor {
     const what = `disk ${id} (${disk.path}) on ${peerName(state, disk.peer)}`
     const message = `the drive of ${what} reports that it is failing${drains ? '; the disk is being drained' : ''}`
     log.warn({ disk: id }, message)
-    await cluster.change({
-      type: 'record_event',
+    await cluster.recordEvent({
       severity: 'warn',
       code: 'disk_failing',
       message,

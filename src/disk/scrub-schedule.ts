@@ -2,7 +2,7 @@
 // interval and window to the data process, which runs the scrubs, and records when each has finished.
 import type { Clock } from '../common/clock.ts'
 import { closedMinutes, minutesUntilOpen, parseDailyWindow } from '../common/daily-window.ts'
-import type { Loop, Loops } from '../common/loop.ts'
+import type { Loops } from '../common/loop.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { LocalDisk } from '../data/protocol.ts'
 import type { ClusterState } from '../data/state.ts'
@@ -42,16 +42,14 @@ export class ScrubSchedule {
     this.#startedMs = clock.monotonicMs()
   }
 
-  /**
-   * Starts and returns the loop that applies the scrub schedule. Wake it after a change of the
-   * cluster state or of a store.
-   */
-  start(loops: Loops, isMember: () => boolean): Loop {
-    const pass = async () => {
-      if (isMember()) await this.pass()
-      return passMs
-    }
-    return loops.create({ task: 'schedule the scrubs', pass, retryMs: passMs, gapMs: passGapMs })
+  start(loops: Loops): void {
+    loops.follow(this.#cluster, {
+      task: 'schedule the scrubs',
+      on: 'member',
+      pass: state => this.pass(state).then(() => passMs),
+      retryMs: passMs,
+      gapMs: passGapMs,
+    })
   }
 
   async show(): Promise<ScrubSettingsView> {
@@ -60,8 +58,7 @@ export class ScrubSchedule {
   }
 
   /** Sends the settings to the data process, and records the scrubs that it has finished. */
-  async pass(): Promise<void> {
-    const state = await this.#cluster.state(passMs)
+  async pass(state: ClusterState): Promise<void> {
     const [local, nowMs] = await Promise.all([
       this.#cluster.data.request('disk.list', {}),
       this.#cluster.nowMs(),

@@ -2,7 +2,7 @@
 // progress in the cluster state (docs/internals/encryption.md, rule K9).
 import { isDeepStrictEqual } from 'node:util'
 import { ShoalError } from '../common/errors.ts'
-import type { Loop, Loops } from '../common/loop.ts'
+import type { Loops } from '../common/loop.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { DocumentWrite } from '../data/command.ts'
 import { writesPerCommandMax } from '../data/documents.ts'
@@ -12,8 +12,7 @@ import { type DiskWipe, type Wipe, wipeOf, wipes, wipingVolumes } from '../state
 import { volumeWithId } from '../state/lookups.ts'
 
 const passMs = 1_000
-/** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
-const stateAgeMsMax = 60_000
+const idleMs = 60_000
 /** Progress is recorded in steps of this many percent, because each is a change of the cluster state. */
 const stepPercent = 5
 
@@ -49,16 +48,18 @@ export class DiskWiper {
     this.#selfId = selfId
   }
 
-  /** Starts and returns the loop. Wake it after a change of the cluster state. */
-  start(loops: Loops, isMember: () => boolean): Loop {
-    const pass = async () => (isMember() && (await this.#pass()) ? passMs : stateAgeMsMax)
-    const task = 'overwrite the old blocks of encrypted volumes'
-    return loops.create({ task, pass, retryMs: passMs, gapMs: passMs })
+  start(loops: Loops): void {
+    loops.follow(this.#cluster, {
+      task: 'overwrite the old blocks of encrypted volumes',
+      on: 'member',
+      pass: async state => ((await this.#pass(state)) ? passMs : idleMs),
+      retryMs: passMs,
+      gapMs: passMs,
+    })
   }
 
   /** Returns whether any wipe is running. */
-  async #pass(): Promise<boolean> {
-    const state = await this.#cluster.state(stateAgeMsMax)
+  async #pass(state: ClusterState): Promise<boolean> {
     const running = runningWipes(state)
     const reports: Report[] = []
     for (const { id, peer } of state.disks)

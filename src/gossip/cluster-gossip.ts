@@ -87,7 +87,9 @@ export class ClusterGossip {
     this.#init = init
     const pass = () => this.#tick()
     const task = 'watch the gossip peers'
-    this.#loop = init.loops.create({ task, pass, retryMs: tickMs, gapMs: tickGapMsMin })
+    const pauses = { retryMs: tickMs, gapMs: tickGapMsMin }
+    // The heartbeats continue while the daemon stops, until gossip announces that it leaves.
+    this.#loop = init.loops.create({ task, pass, ...pauses, outlivesOthers: true })
     this.#timeouts = timeoutsOf(0, times, false)
     const known = { members: this.#members, detector: this.#detector }
     this.#heartbeats = new Heartbeats({ self, random, ...known }, clock.monotonicMs())

@@ -4,16 +4,6 @@
 
 import type { Log } from '../common/log.ts'
 import type { Loops } from '../common/loop.ts'
-import type { CallerWatch } from '../common/roles.ts'
-import { peerName } from '../data/state.ts'
-import {
-  type ChannelOffer,
-  type StreamSelection,
-  type Transfer,
-  type TransferExport,
-  unwrap,
-} from '../native.ts'
-import { runnerOf } from '../state/sites.ts'
 import { BackupExports, type BackupSockets } from './protection/backup-exports/backup-exports.ts'
 import { Backups } from './protection/backups/backups.ts'
 import { GroupRestores } from './protection/backups/group-restores.ts'
@@ -30,8 +20,9 @@ import { Verifier } from './protection/backups/verifier.ts'
 import { BackupWriter } from './protection/backups/writing/backup-writer.ts'
 import { LeftoverRemover } from './protection/backups/writing/leftovers.ts'
 import { Channels } from './protection/jobs/channels.ts'
-import { type SiteContext, whileOpen } from './protection/jobs/job.ts'
+import type { SiteContext } from './protection/jobs/job.ts'
 import { JobRunner } from './protection/jobs/job-runner.ts'
+import { TransferChannels } from './protection/jobs/transfer-channels.ts'
 import { Adoptions } from './protection/mirrors/adoptions.ts'
 import { Mirrors } from './protection/mirrors/mirrors.ts'
 import type { Partner, PartnerAddress } from './protection/mirrors/partner.ts'
@@ -43,8 +34,6 @@ import { Obligations } from './protection/schedules/obligations.ts'
 import { ScheduleRunner } from './protection/schedules/runner.ts'
 import { ProtectionTasks } from './protection/tasks.ts'
 import { TieBreaker } from './tie-breaker/tie-breaker.ts'
-import { endedError } from './volume/transfers/sessions.ts'
-import type { TransferView } from './volume/transfers/transfers.ts'
 
 /**
  * The services that copy data to a second site: backups, mirrors, their schedules, and the
@@ -52,6 +41,7 @@ import type { TransferView } from './volume/transfers/transfers.ts'
  */
 export class SiteServices {
   readonly channels: Channels
+  readonly transferChannels: TransferChannels
   readonly remotes: Remotes
   readonly mirrors: Mirrors
   readonly adoptions: Adoptions
@@ -71,7 +61,6 @@ export class SiteServices {
   readonly obligations: Obligations
   readonly tasks: ProtectionTasks
   readonly tieBreaker: TieBreaker
-  readonly #context: SiteContext
   readonly #runner: JobRunner
   readonly #scheduleRunner: ScheduleRunner
 
@@ -79,8 +68,8 @@ export class SiteServices {
     context: SiteContext & BackupSockets & { tieBreakFile: string; reserve: string },
     dial: (address: PartnerAddress) => Partner,
   ) {
-    this.#context = context
     this.channels = new Channels(context.cluster, context)
+    this.transferChannels = new TransferChannels(this.channels, context.sessions)
     this.remotes = new Remotes(context, dial)
     this.mirrors = new Mirrors(context, this.remotes)
     this.adoptions = new Adoptions(context, this.remotes)
@@ -102,7 +91,7 @@ export class SiteServices {
     this.targetRestores = new TargetRestores(context, this.stored, this.restores)
     this.clusterRestores = new ClusterRestores(context)
     this.schedules = new NamedSchedules(context.cluster)
-    this.obligations = new Obligations(context)
+    this.obligations = new Obligations(context.cluster)
     this.tasks = new ProtectionTasks(context, this.backups, this.clusterRestores)
     this.tieBreaker = new TieBreaker(context, context)
     this.#scheduleRunner = new ScheduleRunner(context)
@@ -118,60 +107,6 @@ export class SiteServices {
     this.#runner = new JobRunner(context, state => planners.flatMap(one => one.jobs(state)))
   }
 
-  /**
-   * Returns the name of a voter that can decrypt credentials, unless this peer is one. A witness cannot
-   * decrypt those of backup targets.
-   */
-  async voterToAsk(opensTarget: boolean): Promise<string | undefined> {
-    const self = this.#context.selfId()
-    if (self === null) return undefined
-    const state = await this.#context.cluster.state()
-    const isWitness = state.peers.some(peer => peer.id === self && peer.witness)
-    if (state.voters.includes(self) && !(opensTarget && isWitness)) return undefined
-    const voter = runnerOf(state, `peer-${self}`)
-    return voter === null || voter === self ? undefined : peerName(state, voter)
-  }
-
-  /** Offers the channel from which a remote client reads the stream of a transfer. */
-  offerSend(
-    session: TransferView,
-    selection: StreamSelection,
-    watch: CallerWatch,
-  ): Promise<ChannelOffer> {
-    return this.#offerFor(session, watch, async (transfer, source) =>
-      unwrap(await transfer.send(source, selection, null)),
-    )
-  }
-
-  /** Offers the channel to which a remote client writes the stream of a transfer. */
-  offerReceive(session: TransferView, watch: CallerWatch): Promise<ChannelOffer> {
-    return this.#offerFor(session, watch, async (transfer, target) => {
-      unwrap(await transfer.readHeader(null))
-      return unwrap(await transfer.receive(target))
-    })
-  }
-
-  /**
-   * Offers a remote client a channel for a transfer, and runs `work` on it. The channel ends with
-   * its transfer, because another export may then take the name.
-   */
-  #offerFor(
-    { id, socket, export: name }: TransferView,
-    watch: CallerWatch,
-    work: (transfer: Transfer, exported: TransferExport) => Promise<unknown>,
-  ): Promise<ChannelOffer> {
-    const stop = new AbortController()
-    void this.#context.sessions.ended(id).then(() => stop.abort(endedError()))
-    // Otherwise the offer of a transfer that was ended at once would keep its room until it expires.
-    const untilEnded: CallerWatch = onEnd => {
-      stop.signal.addEventListener('abort', () => onEnd(stop.signal.reason))
-      return watch(onEnd)
-    }
-    return this.channels.offer(untilEnded, transfer =>
-      whileOpen(transfer, stop.signal, () => work(transfer, { socket, name })),
-    )
-  }
-
   /** Lets this peer run jobs. */
   start(log: Log, loops: Loops): void {
     this.#runner.start(log, loops)
@@ -180,30 +115,8 @@ export class SiteServices {
     this.tieBreaker.start(loops)
     this.backupExports.start(loops)
     this.targets.secrets.start(loops)
-  }
-
-  /**
-   * Makes the jobs, schedules and tie-breaker look at the cluster state again. Call it after every
-   * change of that state.
-   */
-  wake(): void {
-    this.#runner.wake()
-    this.#scheduleRunner.wake()
-    this.obligations.wake()
-    this.tieBreaker.wake()
-    this.backupExports.wake()
-    this.targets.secrets.wake()
     // Without a data process, the streams have lost their exports anyway.
-    this.receiver.interruptObsolete().catch(() => undefined)
-  }
-
-  stop(): void {
-    this.#runner.stop()
-    this.#scheduleRunner.stop()
-    this.obligations.stop()
-    this.tieBreaker.stop()
-    this.backupExports.stop()
-    this.targets.secrets.stop()
-    this.channels.stop()
+    loops.onChange(() => this.receiver.interruptObsolete().catch(() => undefined))
+    loops.onStop(() => this.channels.stop())
   }
 }

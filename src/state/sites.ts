@@ -8,6 +8,7 @@ import {
   type BackupPlace,
   type ClusterState,
   type MirrorRecord,
+  peerName,
   type RestoreJobRecord,
   type SnapshotRecord,
   snapshotsOf,
@@ -177,4 +178,19 @@ export function urlOf(place: BackupPlace): string {
 /** Returns the server of a bucket, or null for Amazon and for a directory. */
 export function endpointOf(place: BackupPlace): string | null {
   return place.type === 's3' ? place.endpoint : null
+}
+
+/**
+ * Returns the name of a voter that can decrypt credentials, unless the peer `self` is one. A witness cannot
+ * decrypt those of backup targets.
+ */
+export function voterToAsk(
+  state: ClusterState,
+  self: number,
+  opensTarget: boolean,
+): string | undefined {
+  const isWitness = state.peers.some(peer => peer.id === self && peer.witness)
+  if (state.voters.includes(self) && !(opensTarget && isWitness)) return undefined
+  const voter = runnerOf(state, `peer-${self}`)
+  return voter === null || voter === self ? undefined : peerName(state, voter)
 }

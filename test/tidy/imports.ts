@@ -45,9 +45,11 @@ const allowedImports: Record<string, readonly string[]> = {
     'services/cluster/projects',
   ],
   'services/credentials': [...clusterState, 'native', 'services/remote-api/authority-key'],
+  'services/buckets': [...clusterState, 'native', 'services/credentials/certificates'],
   'services/protection': [
     ...clusterState,
     'native',
+    'services/buckets',
     'services/cluster/capacity/space-limits',
     'services/cluster/history',
     'services/cluster/projects',
@@ -60,16 +62,10 @@ const allowedImports: Record<string, readonly string[]> = {
   'services/tie-breaker': [
     ...clusterState,
     'native',
-    'services/protection/backups',
+    'services/buckets',
     'services/protection/jobs',
   ],
-  'services/sites': [
-    ...clusterState,
-    'native',
-    'services/protection',
-    'services/tie-breaker',
-    'services/volume',
-  ],
+  'services/sites': ['services/protection', 'services/tie-breaker'],
   'services/failover': [
     ...clusterState,
     'filesystems',

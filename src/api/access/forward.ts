@@ -31,7 +31,7 @@ export function forwardRequests(app: FastifyInstance, services: Services): void 
     const opensTarget = routeOptions.config.needsVoter === 'no_witness'
     const { runsOn, takesFile } = routeOptions.config
     const choose = async () => {
-      if (needsVoter) return services.sites.voterToAsk(opensTarget)
+      if (needsVoter) return services.voterToAsk(opensTarget)
       if (!runsOn || caller.via !== null) return undefined
       services.requireCluster()
       return runsOn(

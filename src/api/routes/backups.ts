@@ -1,73 +1,20 @@
-// The API routes for backup targets, backups and restores. The handlers delegate to
+// The API routes that create, list, verify and delete backups. The handlers delegate to
 // src/services/protection/backups.
 
 import { type Static, type TObject, Type } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
-import { isSnapshotName } from '../../common/names.ts'
-import { requireRole } from '../../common/roles.ts'
-import type { RestoreGuard } from '../../services/protection/backups/group-restores.ts'
 import { keepReasons } from '../../services/protection/backups/history/retention.ts'
-import { VolumeRestoreSchema } from '../../services/protection/backups/restoring/schemas.ts'
-import { defaultVerification } from '../../services/protection/backups/targets/default-verification.ts'
-import {
-  Ranges,
-  TargetSchema,
-  VerifySchema,
-} from '../../services/protection/backups/targets/schemas.ts'
+import { VerifySchema } from '../../services/protection/backups/targets/schemas.ts'
 import { groupVolumesMax } from '../../state/schedules/records.ts'
 import { jobScopeOf, withTenantRoom } from '../access/project-scope.ts'
-import { requireLocalCaller } from '../access/provisioning.ts'
-import { requireInScope } from '../access/scope.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
-import { Certificates, Interval, jobFields, Rate } from './mirrors.ts'
-import {
-  Decrypt,
-  Default,
-  Flag,
-  keepOwedFields,
-  Model,
-  Name,
-  Nullable,
-  OrNull,
-  Secret,
-  Strict,
-} from './schemas.ts'
+import { Interval, jobFields, Rate } from './mirrors.ts'
+import { RestoreSchema, selector } from './restores.ts'
+import { Decrypt, Flag, keepOwedFields, Model, Name, Nullable, OrNull, Strict } from './schemas.ts'
 import { TaskId } from './tasks.ts'
 
 const jobStatesWorstFirst = ['failed', 'incomplete', 'running', 'waiting', 'suspended', 'idle']
-const Text = Type.String({ minLength: 1, maxLength: 255 })
-const selector = { target: Name, volume: Name, snapshot: OrNull(Name) }
-
-/** The fields of a request that say how an S3 service is reached. */
-export const bucketFields = {
-  endpoint: OrNull(Text),
-  region: OrNull(Type.String({ pattern: '^[a-z0-9-]{1,63}$' })),
-  ca: OrNull(Certificates),
-  access_key_id: OrNull(Secret(Type.String({ pattern: '^[!-~]{1,255}$' }))),
-  secret_access_key: OrNull(Secret(Text)),
-  peer_credentials: Type.Optional(
-    Type.Boolean({
-      description: "use the credentials that each voter's daemon finds, as AWS's tools do",
-    }),
-  ),
-  proxy: Type.Optional(
-    Secret(Type.String({ maxLength: 255, description: 'the URL of an HTTP proxy' })),
-  ),
-  virtual_hosted: Type.Optional(
-    Type.Boolean({ description: 'put the bucket before the host of the endpoint' }),
-  ),
-}
-
-const keyFields = {
-  key: OrNull(
-    Secret(Type.String({ maxLength: 4096, description: 'an age identity, which encrypts' })),
-  ),
-  encrypt: Type.Optional(
-    Type.Boolean({ description: 'false declines a key, which a new target otherwise needs' }),
-  ),
-}
-
 const Tier = Strict(
   {
     period_ms: Interval('the first backup of each such period is kept'),
@@ -204,43 +151,6 @@ const startedFields = {
   task: TaskId,
 }
 
-const RestoreSchema = Model('RestoreJob', {
-  volume: Type.String(),
-  into: Type.Enum(['new_volume', 'rollback', 'snapshot']),
-  snapshot: Nullable(
-    Type.String({ description: 'the snapshot of the backup, or of the content before a rollback' }),
-  ),
-  backup: Type.String(),
-  state: Type.Enum(['waiting', 'running', 'failed', 'incomplete'], {
-    description: 'a restore that has succeeded completely is no longer listed',
-  }),
-  missing: Ranges,
-  warning: Type.Optional(
-    Type.String({ description: 'at its start: what is doubtful about the choice of the backup' }),
-  ),
-  task: Type.Optional(TaskId),
-  ...jobFields,
-})
-
-/** The fields of a request that restores several volumes. */
-const severalRestores = {
-  at_ms: Type.Optional(
-    Type.Integer({
-      minimum: 0,
-      description: 'take the newest of this time or earlier, in Unix ms',
-    }),
-  ),
-  cluster: OrNull(Type.String({ description: 'use only the backups of this cluster' })),
-  suffix: Default(
-    Type.String({ minLength: 0, maxLength: 63, description: 'is appended to each name' }),
-    '',
-  ),
-  policy: OrNull(Name),
-  encrypt: Type.Optional(Type.Boolean()),
-  skip_damaged: Flag('restore what is left of damaged backups'),
-  with_settings: Type.Optional(Type.Boolean({ description: 'as for one volume' })),
-}
-
 const VerifyJobSchema = Model('VerificationJob', {
   target: Type.String(),
   state: Type.Enum(['idle', 'running', 'failed']),
@@ -253,112 +163,8 @@ const VerifyJobSchema = Model('VerificationJob', {
   ...jobFields,
 })
 
-/** The `backup.*` and `backup_target.*` routes. */
+/** The `backup.*` routes, except those that start restores. */
 export const backupRoutes = {
-  'backup_target.add': define(
-    {
-      endpoint: 'POST /v1/backup-targets',
-      needsVoter: 'no_witness',
-      summary: 'Add a bucket or a directory for backups, after checking the access and the key',
-      body: Type.Object({
-        name: Name,
-        url: Type.String({
-          maxLength: 255,
-          description: 's3://BUCKET/PREFIX or file:///DIRECTORY',
-        }),
-        ...bucketFields,
-        ...keyFields,
-        lock_ms: Type.Optional(
-          Nullable(
-            Interval(
-              'lock the backups that are kept for this long after each backup; by default, as the replaced target did',
-            ),
-          ),
-        ),
-        as_of: Type.Optional(
-          Type.String({
-            maxLength: 64,
-            description: 'show the bucket as it was at this time, in RFC 3339 format',
-          }),
-        ),
-        replace: Flag('replace the target of this name'),
-        forget_key: Type.Optional(
-          Type.Boolean({
-            description:
-              'let the replacement have another key or none, although the earlier backups need the old one',
-          }),
-        ),
-      }),
-      reply: TargetSchema,
-    },
-    async input => {
-      if (input.body.url.startsWith('file:')) requireLocalCaller(input, 'adding a directory')
-      // They would be sent to an endpoint of the caller's choice.
-      if (input.body.peer_credentials)
-        requireLocalCaller(input, 'using the credentials of the peers')
-      return input.services.sites.targets.add(input.body)
-    },
-  ),
-  'backup_target.set': define(
-    {
-      endpoint: 'POST /v1/backup-targets/:name/key',
-      needsVoter: 'no_witness',
-      summary: 'Give a backup target without a key one, or decline that',
-      params: Type.Object({ name: Name }),
-      body: Type.Object(keyFields),
-      reply: Model('BackupTarget', {
-        ...TargetSchema.properties,
-        earlier: Nullable(
-          Type.String({ description: 'the target that has the backups from before the key' }),
-        ),
-      }),
-    },
-    async input => {
-      const { targets } = input.services.sites
-      const { name } = input.params
-      const { url = '' } = (await targets.list()).find(one => one.name === name) ?? {}
-      if (input.body.key !== null && url.startsWith('file:'))
-        requireLocalCaller(input, 'adding a directory')
-      return targets.setKey(name, input.body)
-    },
-  ),
-  'backup_target.list': define(
-    {
-      endpoint: 'GET /v1/backup-targets',
-      summary: 'List the backup targets',
-      reply: Type.Array(TargetSchema),
-    },
-    ({ services }) => services.sites.targets.list(),
-  ),
-  'backup_target.remove': define(
-    {
-      endpoint: 'DELETE /v1/backup-targets/:name',
-      summary: 'Forget a backup target, and leave its objects',
-      params: Type.Object({ name: Name }),
-    },
-    async ({ services, params }) => {
-      await services.sites.targets.remove(params.name)
-      return null
-    },
-  ),
-  'backup_target.verify': define(
-    {
-      endpoint: 'POST /v1/backup-targets/:name/verification',
-      summary: 'Verify all backups in a target periodically, or end that',
-      params: Type.Object({ name: Name }),
-      body: Type.Object({
-        every_ms: Nullable(Interval('the interval between two passes; null ends them')),
-        limit: OrNull(Rate),
-        restores: Flag('also restore the newest backup of each volume into a scratch volume'),
-      }),
-    },
-    async ({ services, params, body: { every_ms, limit, restores } }) => {
-      const schedule =
-        every_ms === null ? null : { every_ms, limit: limit ?? defaultVerification.limit, restores }
-      await services.sites.verifier.schedule(params.name, schedule)
-      return null
-    },
-  ),
   'backup.list': define(
     {
       endpoint: 'GET /v1/backup-targets/:name/backups',
@@ -611,118 +417,5 @@ export const backupRoutes = {
       }),
     },
     ({ services, body }) => services.sites.stored.delete(body, body.dry_run),
-  ),
-  'backup.roll_back_group': define(
-    {
-      endpoint: 'POST /v1/backups/group-rollback',
-      role: 'operator',
-      needsVoter: 'no_witness',
-      summary: 'Start to roll detached volumes back to their backups of one instant, all or none',
-      body: Type.Object({
-        target: Name,
-        snapshot: Name,
-        members: Type.Array(Strict({ volume: Name, name: Name }), {
-          minItems: 1,
-          maxItems: groupVolumesMax,
-          description:
-            'for each, the volume of the backup, and the name of the one that gets it; if those are equal for all, the rollback follows renamed volumes',
-        }),
-        encrypt: Type.Optional(Type.Boolean({ description: 'false accepts unencrypted volumes' })),
-        skip_damaged: Flag('restore what is left of damaged backups'),
-      }),
-      reply: Type.Array(RestoreSchema),
-    },
-    async ({ services, caller, body }) => {
-      const { groupRollbacks } = services.sites
-      // A member may have been renamed, and so have left the caller's project.
-      const wanted = await groupRollbacks.resolve(body, name => requireInScope(caller, [name]))
-      const names = wanted.members.map(one => one.name)
-      return withTenantRoom({ services, caller }, names, () =>
-        groupRollbacks.start({ ...wanted, prefix: caller.prefix }),
-      )
-    },
-  ),
-  'backup.restore_all': define(
-    {
-      endpoint: 'POST /v1/backups/restore-all',
-      role: 'operator',
-      needsVoter: 'no_witness',
-      summary: 'Start to restore the newest backup of each volume whose name is free, as a task',
-      body: Type.Object({ target: Name, ...severalRestores }),
-      reply: Type.Object({ task: TaskId, volumes: Type.Array(VolumeRestoreSchema) }),
-    },
-    ({ services, caller, body }) => {
-      if (body.with_settings) requireRole(caller, 'admin', 'restoring settings and schedules')
-      return services.sites.targetRestores.start({ ...body, prefix: caller.prefix })
-    },
-  ),
-  'backup.restore_group': define(
-    {
-      endpoint: 'POST /v1/backups/group-restore',
-      role: 'operator',
-      needsVoter: 'no_witness',
-      summary: 'Start to restore all volumes that were backed up at one instant with this one',
-      body: Type.Object({
-        ...selector,
-        ...severalRestores,
-        rollback: Type.Optional(
-          Type.Boolean({ description: 'replace the content of the detached volumes, all or none' }),
-        ),
-      }),
-      reply: Type.Array(RestoreSchema),
-    },
-    ({ services, caller, body }) => {
-      if (body.with_settings) requireRole(caller, 'admin', 'restoring settings and schedules')
-      const guard: RestoreGuard = {
-        checkNames: names => requireInScope(caller, names),
-        withRoom: (names, work) => withTenantRoom({ services, caller }, names, work),
-      }
-      return services.sites.groupRestores.start({ ...body, prefix: caller.prefix }, guard)
-    },
-  ),
-  'backup.restore': define(
-    {
-      endpoint: 'POST /v1/backups/restore',
-      role: 'operator',
-      needsVoter: 'no_witness',
-      summary: 'Start to restore a backup, by default the newest, into a volume or a snapshot',
-      body: Type.Object({
-        ...selector,
-        at_ms: Type.Optional(
-          Type.Integer({
-            minimum: 0,
-            maximum: 8e15,
-            description: 'take the newest backup of this time or earlier, in Unix ms',
-          }),
-        ),
-        name: Type.String({
-          maxLength: 255,
-          description: 'a new volume, or VOLUME@NAME for a new snapshot of a detached one',
-        }),
-        rollback: Type.Optional(
-          Type.Boolean({ description: 'replace the content of the detached volume of this name' }),
-        ),
-        policy: OrNull(Name),
-        encrypt: Type.Optional(
-          Type.Boolean({ description: 'encrypt the new volume; by default, if the original was' }),
-        ),
-        skip_damaged: Flag('restore what is left of a damaged backup'),
-        dry_run: Type.Optional(Type.Boolean({ description: 'only check that it can be started' })),
-        with_settings: Type.Optional(
-          Type.Boolean({
-            description: 'also restore the settings, labels and schedules; needs the role admin',
-          }),
-        ),
-      }),
-      reply: RestoreSchema,
-    },
-    async ({ services, body, caller }) => {
-      if (body.with_settings) requireRole(caller, 'admin', 'restoring settings and schedules')
-      const isInPlace = (body.rollback || isSnapshotName(body.name)) && !body.dry_run
-      const existing = isInPlace ? [body.name.split('@')[0]!] : []
-      return withTenantRoom({ services, caller }, existing, () =>
-        services.sites.restores.start({ ...body, prefix: caller.prefix }),
-      )
-    },
   ),
 }

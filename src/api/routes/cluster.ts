@@ -461,7 +461,7 @@ export const clusterRoutes = {
       reply: PeerSchema,
     },
     ({ services, params, body }) =>
-      services.exports.moveWith(params.name, body.take_exports, () =>
+      services.exports.mover.moveWith(params.name, body.take_exports, () =>
         services.peers.maintenance(params.name, body.for_ms, body.force === true),
       ),
   ),

@@ -6,7 +6,7 @@ import { hiddenDifferences } from '../../services/protection/backups/targets/com
 import { findHost } from '../../services/volume/iscsi/hosts.ts'
 import { define } from '../route.ts'
 import type { Services } from '../services.ts'
-import { bucketFields } from './backups.ts'
+import { bucketFields } from './backup-targets.ts'
 import { Name, OrNull, Secret } from './schemas.ts'
 
 const ByName = Type.Object({ name: Name })

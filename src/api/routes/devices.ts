@@ -142,7 +142,7 @@ export const deviceRoutes = {
         skipped: Type.Array(Type.Object({ volume: Type.String(), reason: Type.String() })),
       }),
     },
-    ({ services, caller, body }) => services.exports.move({ ...body, prefix: caller.prefix }),
+    ({ services, caller, body }) => services.exports.mover.move({ ...body, prefix: caller.prefix }),
   ),
   'export.delete': define(
     {

@@ -267,7 +267,7 @@ export const placementRoutes = {
       const check = acceptsRisks ? undefined : refuseRisks
       const apply = () => services.placement.change(change, { mayBeShort, bytesPerSecond, check })
       if (change.type === 'peer_state')
-        return services.exports.moveWith(change.peer, body.take_exports, apply)
+        return services.exports.mover.moveWith(change.peer, body.take_exports, apply)
       if (body.take_exports) throw new ShoalError('bad_request', 'take_exports is only for a peer')
       return apply()
     },

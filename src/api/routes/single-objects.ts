@@ -7,7 +7,7 @@ import type { Route } from '../route.ts'
 import { accessRoutes } from './access.ts'
 import { alertRoutes } from './alerts.ts'
 import { backupExportRoutes } from './backup-exports.ts'
-import { backupRoutes } from './backups.ts'
+import { backupTargetRoutes } from './backup-targets.ts'
 import { clusterRoutes } from './cluster.ts'
 import { deviceRoutes } from './devices.ts'
 import { iscsiRoutes } from './iscsi.ts'
@@ -58,7 +58,7 @@ export const singleObjectRoutes = {
     'id',
   ),
   'backup_target.show': oneOf(
-    backupRoutes['backup_target.list'],
+    backupTargetRoutes['backup_target.list'],
     'backup target',
     'GET /v1/backup-targets/:name',
     'name',

@@ -4,7 +4,7 @@ import { Type } from 'typebox'
 import { tieBreakerView } from '../../services/cluster/membership/voters.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
-import { bucketFields } from './backups.ts'
+import { bucketFields } from './backup-targets.ts'
 import { Model, Nullable } from './schemas.ts'
 
 const TieBreakerSchema = Model('TieBreaker', {

@@ -89,7 +89,10 @@ export const transferRoutes = {
       if (!body.channel) return session
       const selection = selectionOf(body, session, body.channel)
       const watch = services.tokenWatch.of(caller)
-      return { ...session, channel: await services.sites.offerSend(session, selection, watch) }
+      return {
+        ...session,
+        channel: await services.sites.transferChannels.offerSend(session, selection, watch),
+      }
     },
   ),
   'transfer.receive': define(
@@ -119,7 +122,10 @@ export const transferRoutes = {
       const session = await services.transfers.receive(body, signal)
       if (!body.channel) return session
       const watch = services.tokenWatch.of(caller)
-      return { ...session, channel: await services.sites.offerReceive(session, watch) }
+      return {
+        ...session,
+        channel: await services.sites.transferChannels.offerReceive(session, watch),
+      }
     },
   ),
   'transfer.import': define(

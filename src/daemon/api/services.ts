@@ -90,6 +90,7 @@ import { type MeasureVolumes, measureVolumes } from '../../services/volume/usage
 import { Volumes } from '../../services/volume/volumes.ts'
 import { isRestricted } from '../../state/grants.ts'
 import { Keys } from '../../state/keys.ts'
+import { voterToAsk } from '../../state/sites.ts'
 import { Devices } from '../../ublk/devices.ts'
 import { loadDriver } from '../../ublk/drivers.ts'
 import { LinkClaims } from '../../ublk/link-claims.ts'
@@ -410,6 +411,10 @@ function accessServices({ cluster, config, paths, self, peer, clock, loops }: Se
     userTokens: new UserTokens(cluster, tokens),
     tokenWatch: new TokenWatch(tokens, loops),
     forwarder: new Forwarder(cluster, { id: selfId, identityPath: paths.identity }),
+    voterToAsk: async (opensTarget: boolean) => {
+      const self = selfId()
+      return self === null ? undefined : voterToAsk(await cluster.state(), self, opensTarget)
+    },
     remote: new RemoteApi({
       cluster,
       paths,

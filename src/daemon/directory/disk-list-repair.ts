@@ -5,7 +5,7 @@ import { basename } from 'node:path'
 import type { Clock } from '../../common/clock.ts'
 import type { Log } from '../../common/log.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { type Command, setDisk } from '../../data/command.ts'
+import { setDisk } from '../../data/command.ts'
 import { type DiskRecord, peerName } from '../../data/state.ts'
 import { type DiskListFault, diskListFault, replaceDiskList } from './disk-list.ts'
 
@@ -76,14 +76,12 @@ export class DiskListRepair {
     const { cluster, log } = this.#init
     const name = peerName(await cluster.state(), self)
     const message = `${name} ${what}`
-    const event: Command = {
-      type: 'record_event',
+    await cluster.recordEvent({
       severity: code === 'disk_list_unread' ? 'error' : 'info',
       code,
       message,
       subject: `peer ${name}`,
-    }
-    await cluster.change(event)
+    })
     log.warn({ code }, message)
   }
 }

@@ -5,7 +5,7 @@
 import { loadavg } from 'node:os'
 import type { Clock } from '../../common/clock.ts'
 import { parseHostPort } from '../../common/host-port.ts'
-import type { Loop } from '../../common/loop.ts'
+import { type Loop, stateAgeMsMax } from '../../common/loop.ts'
 import type { PeerReport } from '../../common/peer-report.ts'
 import { programVersion } from '../../common/version.ts'
 import { hasLevel } from '../../data/level.ts'
@@ -33,8 +33,6 @@ const passGapMsMin = 1_000
 const sampleIntervalMs = 2_000
 /** Maximum age of the view that gossip has. A start of gossip that has failed is retried as often. */
 const viewAgeMsMax = 30_000
-/** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
-const stateAgeMsMax = 10_000
 /**
  * The number of steps in which the fill of a disk is compared. A change of less than 1/100 of the
  * disk is not worth a new report.
@@ -82,10 +80,6 @@ export class GossipFeed {
   wake(): void {
     this.#isWoken = true
     this.#loop.wake()
-  }
-
-  stop(): void {
-    this.#loop.stop()
   }
 
   /** Runs one pass, and returns the delay until the next one if nothing changes. */

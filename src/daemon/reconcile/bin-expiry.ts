@@ -2,9 +2,9 @@
 // decides when to ask: the cluster rejects an expiry that its own time has not reached.
 
 import type { Log } from '../../common/log.ts'
-import type { Loop, Loops } from '../../common/loop.ts'
+import type { Loops } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import type { RecycledVolume } from '../../data/state.ts'
+import type { ClusterState, RecycledVolume } from '../../data/state.ts'
 import type { History } from '../../services/cluster/history.ts'
 import { recycledVolumes } from '../../state/volume-subsets.ts'
 
@@ -23,15 +23,12 @@ const passGapMsMax = 60_000
  * start a new pass at once.
  */
 const retryMs = 10_000
-/** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
-const stateAgeMsMax = 10_000
 
 /** Purges the volumes whose time in the recycle bin has ended. */
 export class BinExpiry {
   readonly #cluster: ClusterPort
   readonly #log: Log
   readonly #history: History
-  readonly #loop: Loop
 
   constructor(
     cluster: ClusterPort,
@@ -40,28 +37,19 @@ export class BinExpiry {
     this.#cluster = cluster
     this.#log = log
     this.#history = history
-    this.#loop = loops.create({
+    loops.follow(cluster, {
       task: 'expire the recycle bin',
-      pass: async () => Math.min(await this.#pass(), passGapMsMax),
+      on: 'leader',
+      pass: async state => Math.min(await this.#pass(state), passGapMsMax),
       retryMs,
       gapMs: hasFailed => (hasFailed ? retryMs : passGapMsMin),
     })
   }
 
-  /** Schedules a check of the recycle bin. Call it after a change of the cluster state. */
-  wake(): void {
-    this.#loop.wake(passGapMsMin)
-  }
-
-  stop(): void {
-    this.#loop.stop()
-  }
-
   /** Purges what is due, oldest first, and returns the time until the next expiry. */
-  async #pass(): Promise<number> {
-    const state = await this.#cluster.state(stateAgeMsMax)
+  async #pass(state: ClusterState): Promise<number> {
     const bin = recycledVolumes(state)
-    if (!state.is_leader || bin.length === 0 || state.clock.suspended_ms !== null) return Infinity
+    if (bin.length === 0 || state.clock.suspended_ms !== null) return Infinity
     const nowMs = await this.#cluster.nowMs()
     for (const volume of bin.toSorted((a, b) => a.recycled.expires_ms - b.recycled.expires_ms)) {
       const waitMs = volume.recycled.expires_ms - nowMs

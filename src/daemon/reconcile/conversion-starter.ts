@@ -3,7 +3,7 @@
 // continue.
 
 import { ShoalError } from '../../common/errors.ts'
-import type { Loop, Loops } from '../../common/loop.ts'
+import type { Loops } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Command } from '../../data/command.ts'
 import { type ClusterState, isActive, snapshotsOf, type VolumeRecord } from '../../data/state.ts'
@@ -23,35 +23,27 @@ const passGapMs = 1_000
  * the state.
  */
 const recheckMs = 60_000
-/** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
-const stateAgeMsMax = 10_000
 
 /** Starts the changes of policy or key that were waiting for a volume's snapshots to be deleted. */
 export class ConversionStarter {
   readonly #cluster: ClusterPort
   readonly #loops: Loops
-  readonly #loop: Loop
 
   constructor(cluster: ClusterPort, loops: Loops) {
     this.#cluster = cluster
     this.#loops = loops
-    const task = 'start the changes of key and policy'
-    this.#loop = loops.create({ task, pass: () => this.#pass(), retryMs: 10_000, gapMs: passGapMs })
+    loops.follow(cluster, {
+      task: 'start the changes of key and policy',
+      on: 'leader',
+      pass: state => this.#pass(state),
+      retryMs: 10_000,
+      gapMs: passGapMs,
+    })
   }
 
-  /** Schedules a check of the waiting changes. Call it after a change of the cluster state. */
-  wake(): void {
-    this.#loop.wake()
-  }
-
-  stop(): void {
-    this.#loop.stop()
-  }
-
-  async #pass(): Promise<number> {
-    const state = await this.#cluster.state(stateAgeMsMax)
+  async #pass(state: ClusterState): Promise<number> {
     const all = pendingConversions.all(state)
-    if (!state.is_leader || all.size === 0) return Infinity
+    if (all.size === 0) return Infinity
     for (const id of all.keys())
       await this.#loops.attempt(`start the change of volume ${id}`, () => this.#advance(Number(id)))
     return recheckMs

@@ -5,7 +5,7 @@
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
-import type { Loop, Loops } from '../../common/loop.ts'
+import type { Loops } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { type Command, pgResults } from '../../data/command.ts'
 import { closedDisks, downDisks, isDrainingOrOut } from '../../data/presence.ts'
@@ -46,8 +46,6 @@ const busyFactor = 10
  * succession.
  */
 const busyShare = 1 / 5
-/** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
-const stateAgeMsMax = 10_000
 
 /** Dependencies of `ReconcileLoop`. `intervalMs` is the normal time between passes. */
 export interface ReconcileInit {
@@ -74,7 +72,6 @@ export class ReconcileLoop {
   readonly #absences = new AbsenceTracker()
   readonly #copies = new RecentCopies()
   readonly #planner = new Planner(byTopology)
-  readonly #loop: Loop
   /** When the last pass started. */
   #lastMs = Number.NEGATIVE_INFINITY
   /** The time between the last pass and the next. */
@@ -93,41 +90,40 @@ export class ReconcileLoop {
     this.#cluster = cluster
     this.#init = init
     this.#pauseMs = init.intervalMs
-    this.#loop = init.loops.create({
+    init.loops.follow(cluster, {
       task: 'reconcile the cluster',
-      pass: () => this.#pass(),
+      on: 'leader',
+      pass: state => this.#pass(state),
+      onFollower: state => this.#follow(state),
       retryMs: init.intervalMs,
       gapMs: () => Math.min(this.#pauseMs, this.#changePauseMs),
     })
   }
 
-  /** Signals a change, and schedules a pass as soon as the interval allows. */
-  wake(): void {
-    this.#loop.wake()
-  }
-
-  stop(): void {
-    this.#loop.stop()
-  }
-
-  async #pass(): Promise<number> {
+  #beginPass(): void {
     this.#lastMs = this.#init.clock.monotonicMs()
     this.#pauseMs = this.#init.intervalMs
     this.#changePauseMs = Number.POSITIVE_INFINITY
-    const isIdle = await this.#reconcile()
+  }
+
+  /** Keeps counting the absences on a follower, and returns the time until the next pass. */
+  #follow(state: ClusterState): number {
+    this.#beginPass()
+    this.#planner.forget()
+    this.#absences.update(state, this.#lastMs, state.time_ms)
+    this.#copies.forget()
+    this.#fillCheckMs = undefined
+    return this.#pauseMs * idleFactor
+  }
+
+  async #pass(state: ClusterState): Promise<number> {
+    this.#beginPass()
+    const isIdle = await this.#reconcile(state)
     return this.#pauseMs * (isIdle ? idleFactor : 1)
   }
 
   /** Runs one pass of the reconciler. Returns true if nothing depends on the passage of time. */
-  async #reconcile(): Promise<boolean> {
-    const state = await this.#cluster.state(stateAgeMsMax)
-    if (!state.is_leader) {
-      this.#planner.forget()
-      this.#absences.update(state, this.#lastMs, state.time_ms)
-      this.#copies.forget()
-      this.#fillCheckMs = undefined
-      return true
-    }
+  async #reconcile(state: ClusterState): Promise<boolean> {
     const askedMs = this.#init.clock.monotonicMs()
     const status = await this.#cluster.data.request('status.get', {})
     const reported = status.sessions ?? []

@@ -4,8 +4,9 @@
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
-import type { Loop, Loops } from '../../common/loop.ts'
+import type { Loops } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { ClusterState } from '../../data/state.ts'
 import {
   type Housekeeping,
   planHousekeeping,
@@ -23,15 +24,12 @@ const passGapMsMax = 60_000
  */
 const volumesPerPassMax = 16
 const retryMs = 30_000
-/** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
-const stateAgeMsMax = 10_000
 
 /** Deletes the snapshots whose time has ended. */
 export class SnapshotExpiry {
   readonly #cluster: ClusterPort
   readonly #clock: Clock
   readonly #log: Log
-  readonly #loop: Loop
 
   constructor(
     cluster: ClusterPort,
@@ -40,27 +38,17 @@ export class SnapshotExpiry {
     this.#cluster = cluster
     this.#clock = clock
     this.#log = log
-    this.#loop = loops.create({
+    loops.follow(cluster, {
       task: 'delete expired snapshots',
-      pass: async () => Math.min(await this.#pass(), passGapMsMax),
+      on: 'leader',
+      pass: async state => Math.min(await this.#pass(state), passGapMsMax),
       retryMs,
       gapMs: passGapMsMin,
     })
   }
 
-  /** Signals a change, and schedules a pass as soon as the rate limit allows. */
-  wake(): void {
-    this.#loop.wake()
-  }
-
-  stop(): void {
-    this.#loop.stop()
-  }
-
   /** Does the work that is due, and returns the time until the next pass if nothing changes. */
-  async #pass(): Promise<number> {
-    const state = await this.#cluster.state(stateAgeMsMax)
-    if (!state.is_leader) return passGapMsMax
+  async #pass(state: ClusterState): Promise<number> {
     const { time_ms: nowMs, steps } = await this.#cluster.time()
     // The deadlines in the state have moved since it was read.
     if (steps !== state.clock.steps) return 0

@@ -3,7 +3,7 @@
 // hidden.
 
 import type { Clock } from '../../common/clock.ts'
-import type { Loop, Loops } from '../../common/loop.ts'
+import type { Loops } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { Collection } from '../../data/documents.ts'
 import type { TimeReport } from '../../data/protocol.ts'
@@ -24,7 +24,6 @@ const leads = new Collection<number>('time-lead')
 export class TimeCorrection {
   readonly #cluster: ClusterPort
   readonly #clock: Clock
-  readonly #loop: Loop
   /** The monotonic time since which all clocks have agreed. */
   #agreedMs: number | undefined
   /** Whether this peer has compared the lead with its record since it became the leader. */
@@ -33,26 +32,26 @@ export class TimeCorrection {
   constructor(cluster: ClusterPort, { clock, loops }: { clock: Clock; loops: Loops }) {
     this.#cluster = cluster
     this.#clock = clock
-    const pass = () => this.pass()
-    this.#loop = loops.create({ task: 'correct the time', pass, retryMs: checkMs, gapMs: 1_000 })
-  }
-
-  wake(): void {
-    this.#loop.wake()
-  }
-
-  stop(): void {
-    this.#loop.stop()
+    loops.follow(cluster, {
+      task: 'correct the time',
+      on: 'leader',
+      pass: state => this.pass(state),
+      onFollower: () => {
+        this.#knowsLead = false
+        this.#agreedMs = undefined
+      },
+      retryMs: checkMs,
+      gapMs: 1_000,
+    })
   }
 
   /** Returns the time until the next pass if the cluster state does not change. */
-  async pass(): Promise<number> {
-    const state = await this.#cluster.state(checkMs)
-    const isSuspended = state.is_leader && state.clock.suspended_ms !== null
-    const mayLead = isSuspended || (state.is_leader && leads.get(state, 'last') !== undefined)
+  async pass(state: ClusterState): Promise<number> {
+    const isSuspended = state.clock.suspended_ms !== null
+    const mayLead = isSuspended || leads.get(state, 'last') !== undefined
     const report = mayLead ? await this.#cluster.time() : null
     if (report) await this.#followLead(state, report)
-    else this.#knowsLead = state.is_leader
+    else this.#knowsLead = true
     const behindMs = isSuspended ? outageOf(report!) : null
     if (behindMs === null) {
       this.#agreedMs = undefined

@@ -8,7 +8,7 @@ import { type handleUnaryCall, Server, ServerCredentials, status } from '@grpc/g
 import type { ApiClient } from '../../api/client.ts'
 import { systemClock } from '../../common/clock.ts'
 import type { Log } from '../../common/log.ts'
-import { type Loop, Loops } from '../../common/loop.ts'
+import { Loops } from '../../common/loop.ts'
 import { gauge } from '../../common/text/prometheus.ts'
 import { programVersion } from '../../common/version.ts'
 import { CsiError, toCsiError } from './errors.ts'
@@ -64,7 +64,6 @@ export class CsiServer {
   readonly #log: Log
   readonly #monitor: Monitor
   readonly #loops: Loops
-  readonly #running: Loop[] = []
   readonly #servers: Server[] = []
   readonly #busy = new Set<string>()
   readonly #failure = Promise.withResolvers<string>()
@@ -102,7 +101,7 @@ export class CsiServer {
     const context = { api, kubernetes, events, loops: this.#loops, log: this.#log }
     const health = new ClaimHealth(context, rules.driverName)
     const failover = new PodFailover(context, rules)
-    this.#running.push(this.#loops.watch())
+    this.#loops.watch()
     this.#repeat('check the claims', intervalsMs.claims, () => health.pass())
     if (rules.failoverPercent > 0)
       this.#repeat('check the nodes', intervalsMs.failover, () => failover.pass())
@@ -116,9 +115,7 @@ export class CsiServer {
   }
 
   #repeat(task: string, intervalMs: number, work: () => Promise<void>): void {
-    const loop = this.#loops.repeat(task, intervalMs, work)
-    loop.wake()
-    this.#running.push(loop)
+    this.#loops.repeat(task, intervalMs, work).wake()
   }
 
   async #serve(api: ApiClient, settings: CsiSettings): Promise<void> {
@@ -156,7 +153,7 @@ export class CsiServer {
 
   /** Finishes the calls in flight, and removes the sockets. */
   async stop(): Promise<void> {
-    for (const loop of this.#running) loop.stop()
+    this.#loops.stop()
     this.#monitor.close()
     await Promise.all(this.#servers.map(server => promisify(server.tryShutdown.bind(server))()))
   }

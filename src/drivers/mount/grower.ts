@@ -53,10 +53,6 @@ export class Grower {
     this.#loop.wake()
   }
 
-  stop(): void {
-    this.#loop.stop()
-  }
-
   /**
    * Makes one attempt for each mounted device and size, and logs failures.
    * @returns Whether this peer has any device.

@@ -12,7 +12,7 @@ import { systemClock } from '../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { parseHostPort } from '../../common/host-port.ts'
 import type { Log } from '../../common/log.ts'
-import type { Loop, Loops } from '../../common/loop.ts'
+import type { Loops } from '../../common/loop.ts'
 import { loadTextFile } from '../../common/os/bounded-input.ts'
 import { replaceFile } from '../../common/os/replace-file.ts'
 import type { PeerPaths } from '../../common/paths.ts'
@@ -59,7 +59,6 @@ const refreshMs = 60_000
 export class RemoteApi {
   readonly #init: RemoteApiInit
   #running: { listener: TlsListener; log: Log } | undefined
-  readonly #loop: Loop
   #key: { pem: string; publicKey: string } | undefined
   #installed: Credentials[] = []
   #savedCa: string | null = null
@@ -67,12 +66,6 @@ export class RemoteApi {
 
   constructor(init: RemoteApiInit) {
     this.#init = init
-    this.#loop = init.loops.create({
-      task: 'update the remote API',
-      pass: async () => ((await this.#update()) ? refreshMs : retryMs),
-      retryMs,
-      gapMs: () => (this.#isServing() || this.#fault ? passGapMs.serving : passGapMs.starting),
-    })
   }
 
   /** Why the API is not served as configured, if the operator has to act. */
@@ -90,18 +83,19 @@ export class RemoteApi {
   /** Begins to pass remote requests to `handler`, which must authenticate them. */
   start(handler: RequestListener, log: Log, onChannel?: ChannelHandler): void {
     this.#running = { listener: new TlsListener(handler, undefined, onChannel), log }
-    this.wake()
-  }
-
-  /** Schedules a pass. Call it after every change of the cluster state. */
-  wake(): void {
-    if (this.#running) this.#loop.wake()
-  }
-
-  stop(): void {
-    this.#loop.stop()
-    this.#running?.listener.close()
-    this.#running = undefined
+    const { loops } = this.#init
+    const loop = loops.create({
+      task: 'update the remote API',
+      pass: async () => ((await this.#update()) ? refreshMs : retryMs),
+      retryMs,
+      gapMs: () => (this.#isServing() || this.#fault ? passGapMs.serving : passGapMs.starting),
+      followsChanges: true,
+    })
+    loop.wake()
+    loops.onStop(() => {
+      this.#running?.listener.close()
+      this.#running = undefined
+    })
   }
 
   #isServing(): boolean {

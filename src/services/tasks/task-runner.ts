@@ -7,6 +7,7 @@ import type { Clock } from '../../common/clock.ts'
 import { isOutage, ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
+import { stateAgeMsMax } from '../../common/loop.ts'
 import { mutant } from '../../common/mutants.ts'
 import { whileTicking } from '../../common/ticking.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -41,8 +42,6 @@ const reportMs = 2_000
  * harmless.
  */
 const stopMs = 10_000
-/** The greatest age at which the cached cluster state is used. Any change invalidates it earlier. */
-const stateAgeMsMax = 10_000
 
 /** Dependencies of `TaskRunner`. */
 export interface TaskRunnerInit {
@@ -85,6 +84,8 @@ export class TaskRunner {
     }
     const times = { retryMs: leaseCheckMs, gapMs: leaseCheckMs }
     this.#leaseLoop = loops.create({ task: 'keep the leases of the tasks', pass, ...times })
+    loops.onChange(() => this.wake())
+    loops.onStop(() => this.stop())
   }
 
   /** Schedules a pass. Call it after every change of the cluster state. */

@@ -4,7 +4,7 @@
 import { ShoalError } from '../../common/errors.ts'
 import { systemRandom } from '../../common/random.ts'
 import { native } from '../../native.ts'
-import type { Bucket, ExclusiveBucket } from '../protection/backups/format/bucket.ts'
+import type { Bucket, ExclusiveBucket } from '../buckets/bucket.ts'
 
 /**
  * The number of rounds in which two writers race to create the same object, to test a new

@@ -1,7 +1,7 @@
 // Sets the tie-breaker of two voters, rehearses it, and performs the claims that the data process requests
 // (docs/internals/tie-breaker.md). Only the data process decides whether this peer continues alone.
 import { ShoalError, toShoalError } from '../../common/errors.ts'
-import type { Loop, Loops } from '../../common/loop.ts'
+import type { Loops } from '../../common/loop.ts'
 import type { PeerPaths } from '../../common/paths.ts'
 import { systemRandom } from '../../common/random.ts'
 import { type ClusterState, peerName, type TieBreakerRecord } from '../../data/state.ts'
@@ -14,9 +14,9 @@ import {
   type TieBreakerCheck,
   tieBreakerChecks,
 } from '../../state/documents/tie-break.ts'
-import { DirectoryBucket } from '../protection/backups/format/bucket.ts'
-import type { S3Access } from '../protection/backups/s3/s3.ts'
-import { credentialsOf, type NewPlace, parsePlace } from '../protection/backups/targets/targets.ts'
+import { DirectoryBucket } from '../buckets/bucket.ts'
+import { credentialsOf, type NewPlace, parsePlace } from '../buckets/places.ts'
+import type { S3Access } from '../buckets/s3/s3.ts'
 import type { SiteContext } from '../protection/jobs/job.ts'
 import { Answers } from './answers.ts'
 import { ClaimAttempts } from './claim-attempts.ts'
@@ -44,7 +44,6 @@ export class TieBreaker {
   /** The storage that this peer has found not to be exclusive, until the state records that. */
   #unsafe: TieBreakerCheck | undefined
   #opened: { id: string; records: TieBreakRecords } | undefined
-  #loop: Loop | undefined
   /**
    * The check of the tie-breaker that is running, if any. No second one starts, so a storage that
    * hangs holds at most one.
@@ -200,21 +199,13 @@ export class TieBreaker {
   /** Starts the periodic checks. */
   start(loops: Loops): void {
     const pass = () => this.#pass()
-    this.#loop = loops.create({
+    loops.create({
       task: 'check the tie-breaker',
       pass,
       retryMs: recheckMs,
       gapMs: 250,
+      followsChanges: true,
     })
-  }
-
-  /** Checks soon whether there is work. Call it after every change of the cluster state. */
-  wake(): void {
-    this.#loop?.wake()
-  }
-
-  stop(): void {
-    this.#loop?.stop()
   }
 
   async #open(storage: Storage): Promise<TieBreakRecords> {
@@ -235,7 +226,7 @@ export class TieBreaker {
     if (place.type === 'directory') return new TieBreakRecords(new DirectoryBucket(place.path), id)
     const access =
       given ?? (await this.#context.secrets.open<S3Access>(sealed, 'shoal cluster tie-breaker'))
-    const { S3Bucket } = await import('../protection/backups/s3/s3.ts')
+    const { S3Bucket } = await import('../buckets/s3/s3.ts')
     return new TieBreakRecords(new S3Bucket(place, access), id)
   }
 
@@ -325,9 +316,7 @@ export class TieBreaker {
   #reportRepair(generation: number): void {
     const message = `the tie-breaker had lost the record of generation ${generation}, which was created again`
     const event = { severity: 'warn', code: 'tie_breaker_repaired', message } as const
-    this.#context.cluster
-      .change({ type: 'record_event', ...event, subject: 'cluster' })
-      .catch(() => undefined)
+    this.#context.cluster.recordEvent({ ...event, subject: 'cluster' }).catch(() => undefined)
   }
 
   async #isStillOpen(number: number): Promise<boolean> {

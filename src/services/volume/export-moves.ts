@@ -1,4 +1,4 @@
-// Plans the move of another peer's exports to this one, as pure functions. `Exports.move` proposes the
+// Plans the move of another peer's exports to this one, as pure functions. `ExportMover` proposes the
 // plan as one batch, so that a failover of a thousand volumes is one request and either happens or not.
 import { ShoalError } from '../../common/errors.ts'
 import type { Command } from '../../data/command.ts'

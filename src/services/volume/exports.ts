@@ -2,25 +2,14 @@
 // socket of this peer. The data process serves it; this service validates requests and explains
 // refusals. It also lists and deletes iSCSI exports, which `iscsi/` creates.
 
-import { existsSync, statSync } from 'node:fs'
-import { dirname, join } from 'node:path'
-import { poll } from '../../common/clock.ts'
-import { coalesce } from '../../common/coalesce.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { labelsMax, serialLabel } from '../../common/labels.ts'
-import type { MachineFinding } from '../../common/machine-finding.ts'
 import { isSnapshotName } from '../../common/names.ts'
 import { isMoveTarget, refuseIncomplete } from '../../common/unfinished-imports.ts'
 import { noteChange } from '../../data/change-watch.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import type { Command } from '../../data/command.ts'
 import type { CreatedExport, CreateExportParams, TlsExportParams } from '../../data/protocol.ts'
-import {
-  type ClusterState,
-  type ExportRecord,
-  peerName,
-  type VolumeRecord,
-} from '../../data/state.ts'
+import { type ClusterState, peerName, type VolumeRecord } from '../../data/state.ts'
 import { type AttachSettings, attachOptions } from '../../state/exports/attach-options.ts'
 import { retireAddress } from '../../state/exports/awaited-addresses.ts'
 import {
@@ -38,33 +27,31 @@ import {
 } from '../../state/exports/held-names.ts'
 import { targetOf } from '../../state/exports/iscsi.ts'
 import { findAttachable, readersOf, withAttachable } from '../../state/exports/readers.ts'
-import { exportedRecord, isOnCommonSocket, socketOf } from '../../state/exports/tls-exports.ts'
+import { exportedRecord, socketOf } from '../../state/exports/tls-exports.ts'
 import {
   isTransferExport,
   refuseIfReceiving,
   transferAdvice,
 } from '../../state/exports/transfer-exports.ts'
-import { refuseUnlessOwner, workloadOf, workloadsOf } from '../../state/exports/workloads.ts'
+import { refuseUnlessOwner, workloadOf } from '../../state/exports/workloads.ts'
 import { isClientView } from '../../state/grants.ts'
 import { findSnapshot, volumeWithId } from '../../state/lookups.ts'
-import { type MovePlan, type MoveRequest, planMove } from './export-moves.ts'
+import { ExportMover } from './export-mover.ts'
+import {
+  type ExportKind,
+  ExportSockets,
+  type ExportsInit,
+  lastingExports,
+} from './export-sockets.ts'
 import { deleteTarget } from './iscsi/targets.ts'
 import { nbdUri } from './nbd-uri.ts'
 import { releaseName } from './reserved-names.ts'
-import type { SocketUsers } from './socket-users.ts'
 import { type ExportView, exportView, nvmeExportViews, targetAsExport } from './volume-view.ts'
-
-const serveTimeoutMs = 30_000
-/** How long the socket of an export that is served may take to open. */
-const listenTimeoutMs = 5_000
-const listenPollMs = 20
-/** The size of `sun_path`, without its terminating zero (unix(7)). */
-const socketPathBytesMax = 107
 
 /** The optional parameters of `shoal export create`. */
 export interface ExportSettings extends AttachSettings {
   /** The protocol; the default is NBD. */
-  kind?: 'nbd' | 'vhost-user' | undefined
+  kind?: ExportKind | undefined
   /** Serve the export over TCP with TLS (`nbd-exports.ts`). */
   tls?: TlsExportParams | undefined
   /** Accept the plain name although it is held for another volume. */
@@ -76,37 +63,18 @@ export interface ExportSettings extends AttachSettings {
 /** An export. With `name_reserved`, its clients must use the name with the ID. */
 export type HeldExport = ExportView & { name_reserved?: boolean }
 
-/** Dependencies of `Exports`. */
-export interface ExportsInit {
-  /** Path of the common socket, which serves transfers and the exports of earlier releases. */
-  socketPath: string
-  /** The directory of the sockets that serve one export each. */
-  socketDir: string
-  /** The directory of the sockets of vhost-user exports. */
-  vhostDir: string
-  users: SocketUsers
-  /** Returns the ID of the local peer, or null while it belongs to no cluster. */
-  selfId: () => number | null
-}
-
 /** The export service. */
 export class Exports {
+  readonly sockets: ExportSockets
+  readonly mover: ExportMover
   readonly #cluster: ClusterPort
   readonly #init: ExportsInit
-  /**
-   * Lists the exports that the data process serves. Concurrent callers share one request, because
-   * the list grows with every export, and a failover creates many at once.
-   */
-  readonly #listServed = coalesce(() => this.#cluster.data.request('device.list', {}))
 
   constructor(cluster: ClusterPort, init: ExportsInit) {
     this.#cluster = cluster
     this.#init = init
-  }
-
-  /** Returns the problems of this peer's sockets, as of the last `shareSockets`. */
-  findings(): MachineFinding[] {
-    return this.#init.users.findings()
+    this.sockets = new ExportSockets(cluster, init)
+    this.mover = new ExportMover(cluster, this.sockets, init)
   }
 
   async list(): Promise<HeldExport[]> {
@@ -152,9 +120,11 @@ export class Exports {
     if (!(settings.transient && isMoveTarget(volume))) refuseIncomplete(volume)
     refuseUnlessOwner(state, volume.id, self, settings)
     const isVhost = settings.kind === 'vhost-user'
-    const socket = settings.tls ? this.#init.socketPath : this.#socketFor(state, volume, settings)
+    const socket = settings.tls
+      ? this.#init.socketPath
+      : this.sockets.pathFor(state, volume, settings.kind)
     const isShared = socket !== this.#init.socketPath && !workloadOf(state, volume.id)
-    if (isShared) await this.#init.users.choose([volume.id], this.#exported(state), settings.user)
+    if (isShared) await this.sockets.chooseUsers([volume], settings.user)
     else if (settings.user !== undefined) throw noOwnSocketError(volumeName)
     let created: CreatedExport
     try {
@@ -177,8 +147,8 @@ export class Exports {
     this.#cluster.invalidate()
     await this.#undoIfRenamed(volume, created)
     if (settings.reuse_name) await reuseName(this.#cluster, nbdClaim(volume))
-    if (!created.is_served) await this.#untilServed([volume])
-    if (isShared) await this.#share(socket, volume.id)
+    if (!created.is_served) await this.sockets.untilServed([volume])
+    if (isShared) await this.sockets.share(socket, volume.id)
 
     const identity = { id: created.export_id, volume: volumeName, peer: peerName(state, self) }
     if (isVhost) await this.#keepSerial(state, volume)
@@ -192,93 +162,6 @@ export class Exports {
   }
 
   /**
-   * Moves another peer's exports on Unix sockets to this peer, all or none, and returns once they are served.
-   * A dry run returns them as they are now.
-   * @throws ShoalError `busy` while that peer has a lease, unless `takeover` fences it; and as
-   *   `planMove` and `create`.
-   */
-  async move(
-    request: MoveRequest,
-  ): Promise<{ exports: ExportView[]; skipped: MovePlan['skipped'] }> {
-    const { volumes, skipped, commands } = this.#planMove(await this.#cluster.state(), request)
-    const ids = new Set(volumes.map(one => one.id))
-    if (!request.dry_run) {
-      await this.#chooseUsers(volumes)
-      await this.#cluster.change(commands).catch(thrown => {
-        if (!isAttachedElsewhere(thrown)) throw thrown
-        throw new ShoalError(
-          'busy',
-          `${request.from} still holds its volumes, or another peer has just taken one`,
-          {
-            why: 'no volume was moved',
-            next: `if ${request.from} has just failed, retry in a few seconds; to disconnect its clients, add --takeover`,
-          },
-        )
-      })
-      await this.#untilServed(volumes)
-      await this.#untilListening(ids)
-      await this.shareSockets()
-    }
-    const state = await this.#cluster.state()
-    return {
-      exports: state.exports.filter(one => ids.has(one.volume)).map(one => exportView(state, one)),
-      skipped,
-    }
-  }
-
-  /** Waits for the sockets of this peer's exports of these volumes. @throws ShoalError `io`. */
-  async #untilListening(volumes: ReadonlySet<number>): Promise<void> {
-    const { exports } = await this.#cluster.state()
-    const own = exports.filter(one => volumes.has(one.volume) && this.#hasOwnSocket(one))
-    const missing = () => own.map(one => socketOf(one)!).filter(path => !isSocket(path))
-    await poll(listenTimeoutMs, listenPollMs, () => missing().length === 0 || undefined)
-    const [path, ...others] = missing()
-    if (path === undefined) return
-    const more = others.length > 0 ? `, and ${others.length} more` : ''
-    throw new ShoalError(
-      'io',
-      `the exports have moved, but the socket ${path} is not open${more}`,
-      {
-        next: 'see the cause in log/data.log in the peer directory',
-      },
-    )
-  }
-
-  /**
-   * Runs `work`, which changes the peer `from`, and takes the exports of its `volumes` over in the
-   * same commit. Throws like `move`.
-   */
-  async moveWith<T>(
-    from: string,
-    volumes: string[] | undefined,
-    work: () => Promise<T>,
-  ): Promise<T> {
-    if (volumes === undefined) return work()
-    const request = { from, volumes, takeover: true }
-    const plan = (state: ClusterState) => this.#planMove(state, request)
-    const writes = (state: ClusterState): Command => ({
-      type: 'batch',
-      commands: plan(state).commands,
-    })
-    await this.#chooseUsers(plan(await this.#cluster.state()).volumes)
-    const result = await this.#cluster.provided(plan, work, { writes })
-    // This waits until the exports are served, and moves them if `work` had nothing to commit.
-    await this.move(request)
-    return result
-  }
-
-  #planMove(state: ClusterState, request: MoveRequest): MovePlan {
-    const id = this.#init.selfId()!
-    refuseIfPeerRemoved(state, id)
-    const own = { ...state, exports: state.exports.filter(one => one.peer === id) }
-    return planMove(state, request, {
-      id,
-      socketFor: (volume, kind) => this.#socketFor(own, volume, { kind }),
-      commonSocket: this.#init.socketPath,
-    })
-  }
-
-  /**
    * Stores a volume's serial number in a label, so that it survives a restore. The default serial
    * number contains the volume's ID, which a restore changes.
    */
@@ -288,110 +171,6 @@ export class Exports {
     if (!mayLabel || serialLabel in labels) return
     const changes = { [serialLabel]: `shoal-${id}` }
     await this.#cluster.change({ type: 'set_labels', volume: id, snapshot: null, changes })
-  }
-
-  /**
-   * Waits until the data process serves the exports of these volumes. An export first waits for the
-   * volume's previous head to stop, for example that of a flatten.
-   */
-  async #untilServed(volumes: VolumeRecord[]): Promise<void> {
-    let waiting = volumes
-    const isServed = await this.#cluster.until(serveTimeoutMs, async () => {
-      const served = new Set(
-        (await this.#listServed()).filter(one => one.exported).map(one => one.volume_id),
-      )
-      waiting = waiting.filter(one => !served.has(one.id))
-      if (waiting.length === 0) return true
-      const own = (await this.#cluster.state()).exports.filter(
-        one => one.peer === this.#init.selfId(),
-      )
-      const exported = new Set(own.map(one => one.volume))
-      const name = waiting.find(one => !exported.has(one.id))?.name
-      if (name === undefined) return undefined
-      throw new ShoalError('conflict', `the export of ${name} ended before it was served`, {
-        why: 'it was deleted, or another peer took the volume over',
-        next: `shoal volume show ${name}`,
-      })
-    })
-    if (isServed) return
-    const { name } = waiting[0]!
-    throw new ShoalError('timeout', `the export of ${name} exists, but is not served yet`, {
-      why: 'the previous head of the volume on this peer has not stopped',
-      next: `check shoal status, then wait for it again: shoal export create ${name}`,
-    })
-  }
-
-  #socketFor(state: ClusterState, volume: VolumeRecord, settings: ExportSettings): string {
-    if (settings.kind === 'vhost-user') return this.#vhostSocket(state, volume)
-    return this.#nbdSocket(state, volume)
-  }
-
-  /**
-   * Returns the path of a volume's vhost-user socket. The protocol has no export name, so the path
-   * has the ID (docs/internals/clients.md). A rename keeps the path.
-   */
-  #vhostSocket(state: ClusterState, volume: VolumeRecord): string {
-    const existing = lastingExports(state, volume.id).find(
-      one => one.peer === this.#init.selfId() && one.endpoint.type === 'vhost_user',
-    )
-    if (existing) return socketOf(existing)!
-    return socketIn(this.#init.vhostDir, canonicalName(servedBy(volume)))
-  }
-
-  /**
-   * Returns the path of a volume's NBD socket. An existing export keeps its path. That of a new one depends
-   * only on the name, so that a migrating machine finds it on every host. It has the ID instead if the name
-   * is too long, or if a renamed volume still has that socket.
-   */
-  #nbdSocket(state: ClusterState, { id, name }: VolumeRecord): string {
-    const { selfId, socketDir } = this.#init
-    const existing = lastingExports(state, id).findLast(
-      one => one.peer === selfId() && one.endpoint.type === 'nbd_unix',
-    )
-    // The recorded path is outdated if the peer directory has moved.
-    if (existing && isOnCommonSocket(existing)) return this.#init.socketPath
-    if (existing && dirname(socketOf(existing)!) === socketDir) return socketOf(existing)!
-    const path = join(socketDir, `${name}.sock`)
-    const isTaken = state.exports.some(one => one.peer === selfId() && socketOf(one) === path)
-    const fits = Buffer.byteLength(path) <= socketPathBytesMax
-    return fits && !isTaken ? path : socketIn(socketDir, `~${id}`)
-  }
-
-  #hasOwnSocket(record: ExportRecord): boolean {
-    const { selfId, socketPath } = this.#init
-    return record.peer === selfId() && ![null, socketPath].includes(socketOf(record))
-  }
-
-  async #chooseUsers(volumes: VolumeRecord[]): Promise<void> {
-    const ids = volumes.map(one => one.id)
-    await this.#init.users.choose(ids, this.#exported(await this.#cluster.state()))
-  }
-
-  /** Returns the IDs of the volumes that have a socket of their own on this peer. */
-  #exported(state: ClusterState): number[] {
-    return state.exports.filter(one => this.#hasOwnSocket(one)).map(one => one.volume)
-  }
-
-  async #share(socket: string, volume: number): Promise<void> {
-    if (existsSync(socket)) return this.#init.users.share(socket, volume)
-    throw new ShoalError('io', `the export exists, but ${socket} could not be opened`, {
-      next: "check the data process's log",
-    })
-  }
-
-  /**
-   * Restores the permissions of the exports' own sockets, which a new data process has opened again. That
-   * of a service only holds its volume, and stays private.
-   */
-  async shareSockets(): Promise<void> {
-    const state = await this.#cluster.state()
-    const services = new Set(workloadsOf(state).map(one => one.volume))
-    const own = state.exports.filter(one => this.#hasOwnSocket(one) && !services.has(one.volume))
-    const nameOf = (id: number) =>
-      (volumeWithId(state, id) ?? state.readers.find(one => one.id === id))?.name
-    await this.#init.users.review([...new Set(own.map(one => one.volume))], nameOf)
-    for (const record of own.filter(one => existsSync(socketOf(one)!)))
-      await this.#init.users.share(socketOf(record)!, record.volume)
   }
 
   /**
@@ -517,19 +296,6 @@ function isSnapshotExported(state: ClusterState, name: string): boolean {
   return readers.some(({ id }) => targetOf(state, id) || lastingExports(state, id).length > 0)
 }
 
-function socketIn(dir: string, name: string): string {
-  const path = join(dir, `${name}.sock`)
-  if (Buffer.byteLength(path) <= socketPathBytesMax) return path
-  throw new ShoalError('usage', `${path} is too long for a unix socket`, {
-    next: 'give the volume a shorter name, or the daemon a shorter directory',
-  })
-}
-
-/** Returns the exports of a volume, without the temporary ones of transfers. */
-function lastingExports(state: ClusterState, volume: number): ExportRecord[] {
-  return state.exports.filter(one => one.volume === volume && !isTransferExport(one))
-}
-
 function isUnavailable(thrown: unknown): boolean {
   return thrown instanceof ShoalError && ['unavailable', 'timeout'].includes(thrown.code)
 }
@@ -537,8 +303,4 @@ function isUnavailable(thrown: unknown): boolean {
 function holdOf(state: ClusterState, id: number): { name_reserved?: boolean } {
   const volume = state.held_names.length > 0 && volumeWithId(state, id)
   return volume && isReserved(state, nbdClaim(volume)) ? { name_reserved: true } : {}
-}
-
-function isSocket(path: string): boolean {
-  return existsSync(path) && statSync(path).isSocket()
 }

@@ -143,12 +143,10 @@ export class Handovers {
   async #record({ id, name }: VolumeRecord, why: string): Promise<void> {
     const event = { code: 'handover_expired', subject: `volume ${id}` }
     const message = `the handover of ${name} was ended, because ${why}`
-    await this.#cluster
-      .change({ type: 'record_event', severity: 'warn', message, ...event })
-      .catch(thrown => {
-        // A restricted client records no events.
-        if (!(thrown instanceof ShoalError) || thrown.data?.fault !== 'restricted') throw thrown
-      })
+    await this.#cluster.recordEvent({ severity: 'warn', message, ...event }).catch(thrown => {
+      // A restricted client records no events.
+      if (!(thrown instanceof ShoalError) || thrown.data?.fault !== 'restricted') throw thrown
+    })
   }
 }
 

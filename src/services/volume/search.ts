@@ -2,6 +2,7 @@
 // owns the cached usage, because measuring thousands of volumes takes longer than a request may.
 
 import type { Clock } from '../../common/clock.ts'
+import { stateAgeMsMax } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import {
   type ClusterState,
@@ -68,10 +69,6 @@ export interface VolumeSearchInit {
 const usageMs = 10_000
 /** How long a request waits for measurements. Later ones appear in the next reply. */
 const waitMs = 300
-/**
- * The greatest age at which the cached cluster state is used. Any change invalidates it earlier.
- */
-const stateAgeMsMax = 60_000
 const batchLength = 64
 /** The pause after measuring all volumes, as a multiple of the time that this took. */
 const passPauseFactor = 20

@@ -7,16 +7,16 @@ import { loadConfig } from '../../../src/common/config.ts'
 import { ConfigReport } from '../../../src/common/config-report.ts'
 import { toShoalError } from '../../../src/common/errors.ts'
 import type { Log } from '../../../src/common/log.ts'
-import { type Loop, Loops } from '../../../src/common/loop.ts'
+import { Loops } from '../../../src/common/loop.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
 import { type Random, seededRandom } from '../../../src/common/random.ts'
 import { admission } from '../../../src/daemon/admission.ts'
 import { buildServices } from '../../../src/daemon/api/services.ts'
 import { dumpCluster } from '../../../src/daemon/cluster-dump.ts'
+import { startClusterLoops } from '../../../src/daemon/cluster-loops.ts'
 import { restoreCluster } from '../../../src/daemon/cluster-restore.ts'
 import { startFloatingServices } from '../../../src/daemon/floating-services.ts'
 import { type Digest, noGossip } from '../../../src/daemon/gossip/port.ts'
-import { LeaderLoops } from '../../../src/daemon/leader-loops.ts'
 import { PeerState } from '../../../src/daemon/peer-state.ts'
 import { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { Devices } from '../../../src/ublk/devices.ts'
@@ -37,7 +37,6 @@ export class ControlProcess extends Process {
   readonly port: ClusterPort
   readonly state: PeerState
   readonly services: Services
-  readonly #woken: Pick<Loop, 'wake'>[]
   #isNotified = false
   /** The events that have become due during a pause; null while it runs. */
   #deferred: (() => void)[] | null = null
@@ -69,24 +68,16 @@ export class ControlProcess extends Process {
       restoreCluster: (...args) => restoreCluster(paths.apiSocket, ...args),
     })
     this.services = { ...services, localUser: async () => 'root' }
-    services.sites.start(log, loops)
-    services.taskRunner.start(log)
+    startClusterLoops({ ...parts, random, services })
     const pass = () => services.transfers.sessions.sweep().then(() => Infinity)
-    const sweeper = loops.create({
+    loops.create({
       task: 'sweep the transfers',
       pass,
       retryMs: 1_000,
       gapMs: 1_000,
+      followsChanges: true,
     })
-    this.#woken = [
-      new LeaderLoops({ ...parts, services }),
-      services.sites,
-      services.taskRunner,
-      sweeper,
-    ]
-    this.state.onChange(() => {
-      for (const loop of this.#woken) loop.wake()
-    })
+    this.state.onChange(() => loops.wake())
     const devices = {
       detach: (name: string) => peer.shares.detach(this, name),
     } as unknown as Devices

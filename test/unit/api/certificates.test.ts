@@ -37,7 +37,7 @@ async function renewAt(days: number, offsetDays: number | null): Promise<void> {
   const old = certificate()
   const offset_ms = offsetDays === null ? null : offsetDays * dayMs
   p1.data.time = { time_ms: Date.now() + days * dayMs, offset_ms }
-  p1.services.remote.wake()
+  p1.loops.wake()
   await until('a renewal', async () => certificate() !== old)
 }
 

@@ -180,7 +180,7 @@ test('a request is forwarded with its caller, and only members can forward', asy
     await p2.mutate(() => Object.assign(first, { public_key: state.authority_key }))
     await failure(api.call('device.list'), 'unauthorized')
     first.public_key = identity
-    p2.services.remote.stop()
+    p2.loops.stop()
     await p1.mutate(() => Object.assign(second, { addresses: [p1.url.slice('https://'.length)] }))
     state.api_endpoints[1]!.request.public_key = tlsKey
     assert.match((await failure(api.call('device.list'), 'unavailable')).why!, 'another server')

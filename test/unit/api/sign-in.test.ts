@@ -116,7 +116,7 @@ test('only a sign-in creates or prolongs its token, which expires quietly and is
   assert.match(next!, 'shoal login')
   await services.tokens.uses.flush()
   assert.not.match(JSON.stringify(await api.call('status.show')), 'token_expiring')
-  await services.signIn.sweep()
+  await services.signIn.sweep(await fixture.cluster.state())
   assert.equal(
     (await api.call('token.list')).map(one => one.name),
     ['ordinary'],

@@ -16,7 +16,7 @@ import { exitCode } from '../../../src/common/exit-code.ts'
 import { createLog } from '../../../src/common/log.ts'
 import { Loops } from '../../../src/common/loop.ts'
 import { packageRoot } from '../../../src/common/version.ts'
-import { createRecordUpgrade } from '../../../src/daemon/record-upgrade.ts'
+import { startRecordUpgrade } from '../../../src/daemon/record-upgrade.ts'
 import { before } from '../../helpers/before.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import {
@@ -281,7 +281,7 @@ cli('cluster upgrade asks on a terminal, but not in a script', async () => {
       data.state = { ...threePeers(), level: newest - 1 }
       data.selfId = 1
     })
-    const leader = createRecordUpgrade(old.cluster, new Loops(systemClock, createLog('error')))
+    const leader = startRecordUpgrade(new Loops(systemClock, createLog('error')), old.cluster)
     old.peer.onChange(() => leader.wake())
     const show = () => old.api.call('cluster.show')
     const command = `${shoalPath} cluster upgrade --server unix:${old.api.socketPath}`

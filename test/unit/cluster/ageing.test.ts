@@ -38,13 +38,13 @@ test('a window spans midnight, in its own time zone', () => {
 test('a finished scrub is recorded once, and is overdue after two intervals and a day', async () => {
   const { api, data, services } = fixture
   data.localDisk = { scrubbed_ago_ms: 0 }
-  await services.scrubSchedule.pass()
+  await services.scrubSchedule.pass(await fixture.cluster.state())
   assert.ok((await api.call('disk.show', { params: { id: 1 } })).scrubbed_at)
   assert.not(await reasonAfter(14.9, 'scrub_overdue'))
   assert.match((await reasonAfter(15.1, 'scrub_overdue'))!.message, /^disk 1 .* for 15d/)
   assert.match(await services.metrics(), /^shoal_disk_scrub_age_seconds\{disk="1"\} 13046\d\d/m)
   data.localDisk = { scrubbed_ago_ms: data.time.time_ms! - startMs }
-  await services.scrubSchedule.pass()
+  await services.scrubSchedule.pass(await fixture.cluster.state())
   assert.is(data.proposals.length, 1)
   await services.setSettings({ scrub_interval_ms: dayMs })
   assert.not(await reasonAfter(18, 'scrub_overdue'), 'a new interval counts from its change')

@@ -44,7 +44,7 @@ function replace({ api }: ApiFixture, name: string, successor: string, dry_run =
 /** Changes the state, lets the leader take a step, and returns the state of p2 and of the tasks. */
 async function step(fixture: ApiFixture, change: (state: ClusterState) => unknown = () => 0) {
   await fixture.mutate(change)
-  await fixture.services.replacements.pass()
+  await fixture.services.replacements.pass(await fixture.cluster.state())
   const tasks = (await fixture.api.call('task.list')).filter(one => one.id.endsWith('p2'))
   const old = fixture.data.state!.peers.find(peer => peer.name === 'p2')
   return [old?.state, ...tasks.map(one => `${one.id} ${one.state} ${one.done}/${one.total}`)].join()

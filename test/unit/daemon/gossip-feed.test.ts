@@ -42,11 +42,11 @@ function makeFeed(used: { bytes: number; scrub?: LocalDisk['scrub'] }) {
   const gossipFeed = new GossipFeed({ gossip, cluster, peer, clock, loops, digestMs: 5_000 })
   peer.onChange(() => gossipFeed.wake())
   const hello = { protocol: 1, version: '0.1.0', pid: 1, started_at_ms: 1, cluster_id: 'x' }
-  return { clock, state, cluster, peer, digests, views, gossipFeed, hello, loops }
+  return { clock, state, cluster, peer, digests, views, hello, loops }
 }
 
 feed('publishes nothing before joining, and a digest per interval afterwards', async () => {
-  const { clock, peer, digests, views, gossipFeed, hello } = makeFeed({ bytes: 10 })
+  const { clock, peer, digests, views, loops, hello } = makeFeed({ bytes: 10 })
   peer.connected({ ...hello, peer_id: null })
   await clock.pass(6_000)
   assert.equal(views[0], null)
@@ -67,14 +67,14 @@ feed('publishes nothing before joining, and a digest per interval afterwards', a
   ])
   await clock.pass(12_500)
   assert.is(digests.length, 3)
-  gossipFeed.stop()
+  loops.stop()
   await clock.pass(10_000)
   assert.is(digests.length, 3)
 })
 
 feed('publishes changes promptly, coalesces bursts, and ignores small changes', async () => {
   const used = { bytes: 0 }
-  const { clock, state, cluster, peer, digests, gossipFeed, hello } = makeFeed(used)
+  const { clock, state, cluster, peer, digests, loops, hello } = makeFeed(used)
   peer.connected({ ...hello, peer_id: 1 })
   await clock.pass(1_500)
   assert.is(digests.length, 1)
@@ -93,24 +93,24 @@ feed('publishes changes promptly, coalesces bursts, and ignores small changes', 
   await clock.pass(1_200)
   assert.is(digests.length, 2)
   assert.is(digests[1]!.map_epoch, 2)
-  gossipFeed.stop()
+  loops.stop()
 })
 
 feed('publishes a change of usage within two seconds, although no event announces it', async () => {
   const used = { bytes: 0 }
-  const { clock, peer, digests, views, gossipFeed, hello } = makeFeed(used)
+  const { clock, peer, digests, views, loops, hello } = makeFeed(used)
   peer.connected({ ...hello, peer_id: 1 })
   await clock.pass(500)
   used.bytes = 2 ** 30
   await clock.pass(2_000)
   assert.is(digests.at(-1)!.disks[0]!.used_bytes, 2 ** 30)
   assert.is(views.length, 1, 'a sample does not rebuild the member list')
-  gossipFeed.stop()
+  loops.stop()
 })
 
 feed('among 28 members, publishes a growing usage every ten seconds', async () => {
   const used = { bytes: 0 }
-  const { clock, state, peer, digests, gossipFeed, hello } = makeFeed(used)
+  const { clock, state, peer, digests, loops, hello } = makeFeed(used)
   while (state.peers.length < 28)
     state.peers.push({ ...state.peers[0]!, id: state.peers.length + 1 })
   peer.connected({ ...hello, peer_id: 1 })
@@ -119,18 +119,18 @@ feed('among 28 members, publishes a growing usage every ten seconds', async () =
     await clock.pass(1_000)
   }
   assert.is(digests.length, 3)
-  gossipFeed.stop()
+  loops.stop()
 })
 
 feed('peers that are out do not lengthen the interval, and only level 6 does', async () => {
   const digestsInTenMinutes = async (level: number, others: 'in' | 'out') => {
-    const { clock, state, peer, digests, gossipFeed, hello } = makeFeed({ bytes: 10 })
+    const { clock, state, peer, digests, loops, hello } = makeFeed({ bytes: 10 })
     state.level = level
     while (state.peers.length < 200)
       state.peers.push({ ...state.peers[0]!, id: state.peers.length + 1, state: others })
     peer.connected({ ...hello, peer_id: 1 })
     await clock.pass(600_000)
-    gossipFeed.stop()
+    loops.stop()
     assert.is(gossipViewOf(state, 1)!.hasOldPeers, level < 6)
     return digests.length
   }
@@ -141,7 +141,7 @@ feed('peers that are out do not lengthen the interval, and only level 6 does', a
 
 feed('publishes the start of a scrub, each percent of progress, and its end', async () => {
   const used: { bytes: number; scrub?: LocalDisk['scrub'] } = { bytes: 10 }
-  const { clock, peer, digests, gossipFeed, hello } = makeFeed(used)
+  const { clock, peer, digests, loops, hello } = makeFeed(used)
   peer.connected({ ...hello, peer_id: 1 })
   await clock.pass(1_500)
   const published = async (done: number | null) => {
@@ -157,11 +157,11 @@ feed('publishes the start of a scrub, each percent of progress, and its end', as
   assert.is(await published(9), null)
   assert.equal(await published(10), [{ ...line, done: 10 }])
   assert.equal(await published(null), [])
-  gossipFeed.stop()
+  loops.stop()
 })
 
 feed('publishes the failure of a background task, and its end', async () => {
-  const { clock, peer, digests, gossipFeed, hello, loops } = makeFeed({ bytes: 10 })
+  const { clock, peer, digests, loops, hello } = makeFeed({ bytes: 10 })
   peer.connected({ ...hello, peer_id: 1 })
   await clock.pass(500)
   await loops.attempt('work', () => Promise.reject(new Error('a bug')))
@@ -170,11 +170,11 @@ feed('publishes the failure of a background task, and its end', async () => {
   await loops.attempt('work', () => null)
   await clock.pass(2_000)
   assert.is(digests.at(-1)!.failures, undefined)
-  gossipFeed.stop()
+  loops.stop()
 })
 
 feed('drops the digest of a removed peer', async () => {
-  const { clock, state, cluster, peer, digests, gossipFeed, hello } = makeFeed({ bytes: 10 })
+  const { clock, state, cluster, peer, digests, loops, hello } = makeFeed({ bytes: 10 })
   peer.connected({ ...hello, peer_id: 1 })
   await clock.pass(1_500)
   for (const from of [2, 3])
@@ -184,7 +184,7 @@ feed('drops the digest of a removed peer', async () => {
   peer.changed()
   await clock.pass(1_200)
   assert.equal([...peer.reports().byDisk(disk => disk.used_bytes)], [[3, 10]])
-  gossipFeed.stop()
+  loops.stop()
 })
 
 feed('the gossip view excludes out peers, and is null for a non-member', () => {

@@ -30,7 +30,6 @@ class Model {
   readonly otherFill = new Map<number, number>()
   readonly #clock = new SteppedClock(100)
   readonly #cluster: ClusterPort
-  readonly #loop: ReconcileLoop
   #reported = filledTo()
 
   /** Three peers whose disks are filled to about `fill`. */
@@ -46,16 +45,17 @@ class Model {
     const clock = this.#clock
     const data = { request } as unknown as DataPort
     this.#cluster = new ClusterPort(data, { clock, random: seededRandom(1) })
-    this.#loop = new ReconcileLoop(this.#cluster, {
+    const loops = new Loops(clock, createLog('error'))
+    new ReconcileLoop(this.#cluster, {
       clock,
       log: createLog('error'),
       limits: { ...tableLimits, joinsMax: 64, backoffMsMax: 0 },
       intervalMs: 1_000,
       spaces: async () => this.#reported,
       storeStates: async () => new Map(),
-      loops: new Loops(clock, createLog('error')),
+      loops,
     })
-    this.#loop.wake()
+    loops.wake()
   }
 
   get pgs(): PgRecord[] {

@@ -45,7 +45,7 @@ function lagging(accepts: boolean, joinMs = 0) {
       Object.assign(pg, { in_sync: [1, 2, 3], joining: null })
       state.index++
       cluster.invalidate()
-      reconciler.wake()
+      loops.wake()
     })
   }
   const propose = (command: Command) => {
@@ -64,43 +64,44 @@ function lagging(accepts: boolean, joinMs = 0) {
     },
   } as unknown as DataPort
   const cluster = new ClusterPort(data, { clock, random: seededRandom(1) })
-  const reconciler = new ReconcileLoop(cluster, {
+  const loops = new Loops(clock, createLog('error'))
+  new ReconcileLoop(cluster, {
     clock,
     log: createLog('error'),
     limits: { joinsMax: groups, backoffMsMax: 0, rowsMax: groups },
     intervalMs: 1_000,
     spaces: async () => new Map(),
     storeStates: async () => new Map(),
-    loops: new Loops(clock, createLog('error')),
+    loops,
   })
-  return { clock, proposed, reconciler }
+  return { clock, proposed, loops }
 }
 
 loop('the next joins start as soon as the running ones have finished', async () => {
-  const { clock, proposed, reconciler } = lagging(true, 250)
-  reconciler.wake()
+  const { clock, proposed, loops } = lagging(true, 250)
+  loops.wake()
   await clock.pass(groups * 1_000)
-  reconciler.stop()
+  loops.stop()
   assert.is(proposed.length, groups / perDisk)
   const tookMs = proposed.at(-1)! - proposed[0]!
   assert.ok(tookMs < (groups / perDisk) * 400, `${tookMs} ms`)
 })
 
 loop('passes follow each other quickly while they make progress', async () => {
-  const { clock, proposed, reconciler } = lagging(true)
-  reconciler.wake()
+  const { clock, proposed, loops } = lagging(true)
+  loops.wake()
   await clock.pass(groups * 1_000)
-  reconciler.stop()
+  loops.stop()
   assert.is(proposed.length, groups / perDisk)
   const tookMs = proposed.at(-1)! - proposed[0]!
   assert.ok(tookMs < (groups / perDisk) * 200, `${tookMs} ms`)
 })
 
 loop('a rejected proposal is retried at the normal interval', async () => {
-  const { clock, proposed, reconciler } = lagging(false)
-  reconciler.wake()
+  const { clock, proposed, loops } = lagging(false)
+  loops.wake()
   await clock.pass(10_000)
-  reconciler.stop()
+  loops.stop()
   assert.ok(proposed.length >= 9 && proposed.length <= 10, `${proposed.length} proposals`)
 })
 
@@ -126,18 +127,19 @@ async function growing(accepts: boolean, root_bytes = 0): Promise<string[]> {
       return method === 'propose' ? propose(params.command) : { sessions: [], disks }
     },
   } as unknown as DataPort
-  const reconciler = new ReconcileLoop(new ClusterPort(data, { clock, random: seededRandom(1) }), {
+  const loops = new Loops(clock, createLog('error'))
+  new ReconcileLoop(new ClusterPort(data, { clock, random: seededRandom(1) }), {
     clock,
     log: createLog('error'),
     limits: { joinsMax: groups, backoffMsMax: 0, rowsMax: groups },
     intervalMs: 1_000,
     spaces: async () => new Map(),
     storeStates: async () => new Map(),
-    loops: new Loops(clock, createLog('error')),
+    loops,
   })
-  reconciler.wake()
+  loops.wake()
   await clock.pass(10_000)
-  reconciler.stop()
+  loops.stop()
   return proposed
 }
 
@@ -167,39 +169,40 @@ function leading() {
       return { sessions }
     },
   } as unknown as DataPort
-  const reconciler = new ReconcileLoop(new ClusterPort(data, { clock, random: seededRandom(1) }), {
+  const loops = new Loops(clock, createLog('error'))
+  new ReconcileLoop(new ClusterPort(data, { clock, random: seededRandom(1) }), {
     clock,
     log: createLog('error'),
     limits: { joinsMax: 1, backoffMsMax: 0, rowsMax: 1 },
     intervalMs: 1_000,
     spaces: async () => new Map(),
     storeStates: async () => new Map(),
-    loops: new Loops(clock, createLog('error')),
+    loops,
   })
-  return { clock, state, sessions, passes, reconciler }
+  return { clock, state, sessions, passes, loops }
 }
 
 loop('a leader polls rarely while all peers are up, and at every interval otherwise', async () => {
-  const { clock, state, sessions, passes, reconciler } = leading()
+  const { clock, state, sessions, passes, loops } = leading()
   const passesIn = async (ms: number) => {
     const before = passes.length
     await clock.pass(ms)
     return passes.length - before
   }
-  reconciler.wake()
+  loops.wake()
   await clock.pass(3_000)
   assert.is(await passesIn(30_000), 3)
   state.peers_down = [{ peer: 3, since_ms: 1 }]
-  reconciler.wake()
+  loops.wake()
   await clock.pass(1_500)
   assert.is(await passesIn(10_000), 10, 'the peer may become overdue')
   state.peers_down = []
   await clock.pass(3_000)
   assert.is(await passesIn(30_000), 3)
   sessions[2]!.state = 'lapsed'
-  reconciler.wake()
+  loops.wake()
   assert.ok((await passesIn(2_500)) >= 2, 'a lapse needs a second pass')
-  reconciler.stop()
+  loops.stop()
 })
 
 loop.run()

@@ -5,7 +5,7 @@ import * as assert from 'uvu/assert'
 import { systemClock } from '../../../src/common/clock.ts'
 import { createLog } from '../../../src/common/log.ts'
 import { type Loop, Loops } from '../../../src/common/loop.ts'
-import { createRecordUpgrade } from '../../../src/daemon/record-upgrade.ts'
+import { startRecordUpgrade } from '../../../src/daemon/record-upgrade.ts'
 import type { Command } from '../../../src/data/command.ts'
 import { writesPerCommandMax } from '../../../src/data/documents.ts'
 import { hasLevel, requireLevel } from '../../../src/data/level.ts'
@@ -46,7 +46,7 @@ test.after.each(() => {
 /** Replaces the leader's loop by one that remembers nothing. */
 function startLeader(): void {
   leader?.stop()
-  const loop = createRecordUpgrade(fixture.cluster, new Loops(systemClock, createLog('error')))
+  const loop = startRecordUpgrade(new Loops(systemClock, createLog('error')), fixture.cluster)
   fixture.peer.onChange(() => loop.wake())
   loop.wake()
   leader = loop

@@ -26,11 +26,11 @@ async function stepsWith(changes: Partial<TimeReport>): Promise<number[]> {
     const clock = new SteppedClock(agreementMs / 2)
     const loops = new Loops(clock, createLog('error'))
     const correction = new TimeCorrection(cluster, { clock, loops })
-    await correction.pass()
+    await correction.pass(await cluster.state())
     const steps: number[] = []
     while (steps.length < 2) {
       await clock.pass(agreementMs / 2)
-      await correction.pass()
+      await correction.pass(await cluster.state())
       steps.push((await cluster.state(0)).clock.steps)
     }
     return steps
@@ -62,7 +62,7 @@ test('an outage in which the clocks catch up with the cluster time makes every c
     const isOutdatedAfter = async (leader: TimeCorrection, offset_ms: number) => {
       const report = { time_ms, steps: 0, is_confirmed: false, is_after_outage: false, skewed: [] }
       data.overrides.set('time.get', () => ({ ...report, offset_ms }))
-      await leader.pass()
+      await leader.pass(await cluster.state())
       return precedesStep(await cluster.state(0), time_ms - 1)
     }
     const first = elect()

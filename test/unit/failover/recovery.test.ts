@@ -4,8 +4,8 @@ import * as assert from 'uvu/assert'
 import { systemClock } from '../../../src/common/clock.ts'
 import { createLog } from '../../../src/common/log.ts'
 import { type Loop, Loops } from '../../../src/common/loop.ts'
-import { createRecordUpgrade } from '../../../src/daemon/record-upgrade.ts'
-import { createRecoveryRecord } from '../../../src/daemon/recovery-record.ts'
+import { startRecordUpgrade } from '../../../src/daemon/record-upgrade.ts'
+import { startRecoveryRecord } from '../../../src/daemon/recovery-record.ts'
 import { lowestWorkingLevel } from '../../../src/data/level.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { updateCommand } from '../../../src/services/failover/changes.ts'
@@ -26,7 +26,7 @@ const ended = () => allServices(state).map(one => isEndedByRecovery(state, one))
 
 function startLeader(): void {
   const loops = new Loops(systemClock, createLog('error'))
-  leader = [createRecoveryRecord, createRecordUpgrade].map(one => one(fixture.cluster, loops))
+  leader = [startRecoveryRecord, startRecordUpgrade].map(one => one(loops, fixture.cluster))
   for (const loop of leader) {
     fixture.peer.onChange(() => loop.wake())
     loop.wake()

@@ -150,7 +150,7 @@ test('a standby that differs from the serving peer does not make the loss of tha
 test('the successor of a replaced peer may run it', async () => {
   const { replacements } = fixture.services
   const { effects } = await replacements.begin('p2', 'p3', false)
-  await replacements.pass()
+  await replacements.pass(await fixture.cluster.state())
   const peers = (await current()).settings.candidates.map(one => one.peer)
   assert.equal(peers, [1, 2, 3])
   assert.ok(effects.includes('make p3 a peer of the service vm'))

@@ -26,7 +26,7 @@ test.after(async () => {
 async function onPeer(id: number) {
   const { cluster, services } = peers[id - 1]!
   cluster.invalidate()
-  await services.alertUrls.pass()
+  await services.alertUrls.pass(await cluster.state())
   return services.alertUrls
 }
 const open = async (id: number) =>

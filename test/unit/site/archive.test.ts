@@ -18,12 +18,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { DirectoryBucket, Extensions, type Locks } from '../../../src/services/buckets/bucket.ts'
 import { Archive } from '../../../src/services/protection/backups/format/archive.ts'
-import {
-  DirectoryBucket,
-  Extensions,
-  type Locks,
-} from '../../../src/services/protection/backups/format/bucket.ts'
 import type { Entry } from '../../../src/services/protection/backups/format/catalog.ts'
 import { Configurations } from '../../../src/services/protection/backups/format/configurations.ts'
 import { manifestKey } from '../../../src/services/protection/backups/format/layout.ts'

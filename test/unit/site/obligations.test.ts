@@ -65,7 +65,7 @@ async function schedule(keep: string, more: object = {}, every_ms = dayMs) {
 }
 
 async function record(): Promise<void> {
-  while (await fixture.services.sites.obligations.record());
+  while (await fixture.services.sites.obligations.record(await fixture.cluster.state()));
 }
 
 async function pass(days: number): Promise<void> {

@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { DirectoryBucket } from '../../../src/services/buckets/bucket.ts'
 import { Archive } from '../../../src/services/protection/backups/format/archive.ts'
-import { DirectoryBucket } from '../../../src/services/protection/backups/format/bucket.ts'
 import { Receipts } from '../../../src/services/protection/backups/writing/receipts.ts'
 
 const test = suite('receipts of an upload')

@@ -11,11 +11,11 @@ import { Loops } from '../../../src/common/loop.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { type BackupObject, native, type ObjectContent } from '../../../src/native.ts'
+import { DirectoryBucket } from '../../../src/services/buckets/bucket.ts'
+import type { NewPlace } from '../../../src/services/buckets/places.ts'
 import { voterFindings } from '../../../src/services/cluster/availability/voter-findings.ts'
 import { tieBreakerView, votersView } from '../../../src/services/cluster/membership/voters.ts'
 import { Secrets } from '../../../src/services/credentials/secrets.ts'
-import { DirectoryBucket } from '../../../src/services/protection/backups/format/bucket.ts'
-import type { NewPlace } from '../../../src/services/protection/backups/targets/targets.ts'
 import { ClaimAttempts } from '../../../src/services/tie-breaker/claim-attempts.ts'
 import { claimFindings } from '../../../src/services/tie-breaker/claim-findings.ts'
 import { recordDivergence } from '../../../src/services/tie-breaker/divergence.ts'
@@ -147,18 +147,19 @@ async function withStorage() {
   const { cluster, dir } = fixture
   const [paths, share] = [peerPaths(dir), newDirectory()]
   const secrets = new Secrets(cluster, paths)
-  const started: TieBreaker[] = []
+  const started: Loops[] = []
   const start = () => {
     const context = { cluster, secrets, clock: systemClock, selfId: () => 1 }
     const service = new TieBreaker(context, paths)
-    service.start(new Loops(systemClock, createLog('error')))
-    started.push(service)
-    return service
+    const loops = new Loops(systemClock, createLog('error'))
+    service.start(loops)
+    started.push(loops)
+    return Object.assign(service, { loops })
   }
   await start().set({ url: `file://${share}` } as NewPlace)
   const storage = storageOf(await cluster.state(0))!
   const close = () => {
-    for (const service of started) service.stop()
+    for (const loops of started) loops.stop()
     return fixture.close()
   }
   const records = new TieBreakRecords(new DirectoryBucket(share), storage.id)
@@ -175,7 +176,7 @@ test('after a restore of the storage, a loser stays one and a check repairs the 
     const restarted = start()
     await restarted.claim(1_001, storage)
     assert.is(await records.winner(1_001), null, 'the loser has not claimed again')
-    restarted.wake()
+    restarted.loops.wake()
     await until('two events', async () => {
       const { events } = await cluster.state(0)
       return events.filter(event => event.code === 'tie_breaker_repaired').length === 2
@@ -211,7 +212,7 @@ test('a recovered peer records its incarnation, and still wins', async () => {
   try {
     const service = start()
     await mutate(state => Object.assign(state, { incarnation: 2 }))
-    service.wake()
+    service.loops.wake()
     await until('the record', async () => (await records.lastRecovery()) !== null)
     assert.equal(await records.lastRecovery(), { peer: 1, incarnation: 2 })
     await service.claim(1_000, storage)
@@ -226,7 +227,7 @@ test('a storage that stops being exclusive is reported, and is not used again', 
   const { create } = DirectoryBucket.prototype
   try {
     DirectoryBucket.prototype.create = createUnsafely
-    start().wake()
+    start().loops.wake()
     await until('the report', async () => tieBreakerView(await cluster.state()).state === 'failed')
     DirectoryBucket.prototype.create = create
     const restarted = start()

@@ -58,11 +58,12 @@ test('a restricted client thaws a guest that has migrated to it, once', async ()
     const isRecorded = async () => freezes.get(await fixture.cluster.state(), '1') !== undefined
     const thawed: number[] = []
     const [leader, holder] = [freezerOf(fixture, 1, []), freezerOf(fixture, client, [1], thawed)]
-    for (const one of [leader, holder, leader, holder]) await one.thawLeftovers()
+    for (const one of [leader, holder, leader, holder])
+      await one.thawLeftovers(await fixture.cluster.state())
     assert.equal([thawed, await isRecorded()], [[77], true])
     fixture.data.time = { time_ms: (await fixture.cluster.nowMs()) + 60_000 }
     await fixture.mutate(now => Object.assign(now, fixture.data.time))
-    await leader.thawLeftovers()
+    await leader.thawLeftovers(await fixture.cluster.state())
     assert.not.ok(await isRecorded())
   } finally {
     await fixture.close()

@@ -7,7 +7,7 @@ import { systemClock } from '../../../src/common/clock.ts'
 import { backupLabels, engineNameLabel, scheduleLabel } from '../../../src/common/labels.ts'
 import { createLog } from '../../../src/common/log.ts'
 import { Loops } from '../../../src/common/loop.ts'
-import { createRecordUpgrade } from '../../../src/daemon/record-upgrade.ts'
+import { startRecordUpgrade } from '../../../src/daemon/record-upgrade.ts'
 import { nameLabel } from '../../../src/drivers/csi/requests.ts'
 import { SnapshotService } from '../../../src/drivers/csi/snapshot-service.ts'
 import { namedSchedules, scheduleWrites } from '../../../src/state/schedules/records.ts'
@@ -90,7 +90,7 @@ test('an upgrade closes the schedules to tenants, and keeps the volumes that the
     return schedules.flatMap(one => scheduleWrites(state, one))
   })
   const before = ['plain shop-db lab-a k8s-a', 'plain k8s-a']
-  const leader = createRecordUpgrade(site.cluster, new Loops(systemClock, createLog('error')))
+  const leader = startRecordUpgrade(new Loops(systemClock, createLog('error')), site.cluster)
   site.peer.onChange(() => leader.wake())
   await site.api.call('cluster.upgrade').finally(() => leader.stop())
   await createVolume(site.lab, 'lab-new', {})

@@ -36,11 +36,11 @@ const bin = async () =>
 const used = async () => (await site.lab.call('project.list'))[0]!.used! / MiB
 
 /** Lets the leader find `bytes` in every volume. */
-function measure(bytes: number): Promise<void> {
+async function measure(bytes: number): Promise<void> {
   const parts = { used: bytes, live: bytes, top: bytes, snapshots: 0, freeing: 0 }
   return new ProjectMeter(site.cluster, {
     spaceOf: () => ({ ...parts, is_estimate: false }),
-  }).pass()
+  }).pass(await site.cluster.state())
 }
 
 test('no way to reserve space exceeds the limit, not even by a plan', async () => {
@@ -65,7 +65,7 @@ test('no way to reserve space exceeds the limit, not even by a plan', async () =
 
 test('the largest volumes of a full pool include their reservations', async () => {
   const pools = async () => new Map([[1, { fill: 0.99, available: 0 }]])
-  await new SpaceWatch(site.cluster, site.services.clock, pools).pass()
+  await new SpaceWatch(site.cluster, site.services.clock, pools).pass(await site.cluster.state())
   const [largest] = spaceReportOf(await site.cluster.state()).largest
   assert.is(largest!.used, 16 * MiB)
 })

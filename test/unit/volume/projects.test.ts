@@ -128,8 +128,10 @@ test('a project above its used space gets nothing new except backups, until it i
     top: 4 * MiB,
     is_estimate: false,
   }
-  const measure = (found: typeof space | null) =>
-    new ProjectMeter(peers[0]!.cluster, { spaceOf: () => found }).pass()
+  const measure = async (found: typeof space | null) =>
+    new ProjectMeter(peers[0]!.cluster, { spaceOf: () => found }).pass(
+      await peers[0]!.cluster.state(),
+    )
   await measure(space)
   const { why } = await failure(create('full-c'), 'no_space')
   assert.is(why, 'its snapshots hold 2MiB, and the recycle bin 6MiB')

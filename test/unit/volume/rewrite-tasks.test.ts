@@ -152,10 +152,11 @@ for (const type of ['delete_snapshots', 'convert_volume'] as const) {
       const writes = [pendingConversions.write(site.data.state!, `${id}`, undefined)]
       site.data.apply({ type: 'write_documents', writes })
     })
-    const starter = new ConversionStarter(site.cluster, new Loops(systemClock, createLog('error')))
-    starter.wake()
+    const loops = new Loops(systemClock, createLog('error'))
+    new ConversionStarter(site.cluster, loops)
+    loops.wake()
     await until('the proposal', async () => hasArrived())
-    starter.stop()
+    loops.stop()
     assert.equal(volumeNamed('lab-db'), before)
   })
 }
@@ -179,7 +180,8 @@ test('a snapshot is dropped at its limit, unless that has just been raised', asy
   })
   const limit = () =>
     api.call('volume.set', { params, body: { snapshot_space_max: '4KiB' } as never })
-  const pass = () => new SpaceWatch(cluster, systemClock, async () => new Map()).pass()
+  const pass = async () =>
+    new SpaceWatch(cluster, systemClock, async () => new Map()).pass(await cluster.state())
   await limit()
   const hasArrived = beforeProposal('delete_snapshots', () => {
     const writes = [volumeSpaceLimits.write(data.state!, `${volumeNamed('lab-db').id}`, undefined)]

@@ -102,7 +102,8 @@ test('at its limit a volume loses its oldest scheduled snapshots, and no others'
     body: { snapshot_space_max: '50%' },
   })
   assert.is((await limit('3MiB')).snapshot_space_max, '3MiB')
-  for (let pass = 0; pass < 4; pass++) await fixture.services.spaceWatch.pass()
+  for (let pass = 0; pass < 4; pass++)
+    await fixture.services.spaceWatch.pass(await fixture.cluster.state())
   assert.equal(names(), ['manual', 'auto3', 'auto4'])
   assert.not(await reason('snapshot_space_exceeded'))
   assert.match(
@@ -115,19 +116,19 @@ test('at its limit a volume loses its oldest scheduled snapshots, and no others'
 test('a limit spares a snapshot that was taken out of its schedule, or has outlived it', async () => {
   await giveSnapshots('kept1', 'auto1', 'auto2', 'auto3')
   await limit('3MiB')
-  await fixture.services.spaceWatch.pass()
+  await fixture.services.spaceWatch.pass(await fixture.cluster.state())
   assert.equal(names(), ['kept1', 'auto2', 'auto3'])
   await giveSnapshots('auto1', 'auto2', 'auto3', 'auto4')
   await fixture.api.call('schedule.remove', db)
   await limit('2MiB')
-  await fixture.services.spaceWatch.pass()
+  await fixture.services.spaceWatch.pass(await fixture.cluster.state())
   assert.is(names().length, 4)
 })
 
 test('if dropping them cannot help, they stay, and new snapshots wait', async () => {
   await giveSnapshots('one', 'two', 'auto1', 'auto2')
   await limit('1MiB')
-  await fixture.services.spaceWatch.pass()
+  await fixture.services.spaceWatch.pass(await fixture.cluster.state())
   assert.is(names().length, 4)
   assert.match(
     (await reason('snapshot_space_exceeded'))!.message,
@@ -137,7 +138,7 @@ test('if dropping them cannot help, they stay, and new snapshots wait', async ()
   const body = { snapshots: ['db@new'], keep_ms: null, lock_ms: null, freeze: false }
   await failure(fixture.api.call('snapshot.create', { body }), 'no_space')
   await limit(null)
-  await fixture.services.spaceWatch.pass()
+  await fixture.services.spaceWatch.pass(await fixture.cluster.state())
   assert.not(await reason('snapshot_space_exceeded'))
 })
 

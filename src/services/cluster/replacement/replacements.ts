@@ -3,7 +3,7 @@
 
 import type { Static } from 'typebox'
 import { ShoalError } from '../../../common/errors.ts'
-import type { Loop, Loops } from '../../../common/loop.ts'
+import type { Loops } from '../../../common/loop.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type Command, updatePeer } from '../../../data/command.ts'
 import { withDocument } from '../../../data/documents.ts'
@@ -25,10 +25,6 @@ import { awaitRoom, progressOf, serversToMove, volumesToMove } from './plan.ts'
 import type { StartedReplacementSchema } from './schemas.ts'
 
 const passMs = 1_000
-/**
- * The greatest age at which the cached cluster state is used. Any change invalidates it earlier.
- */
-const stateAgeMsMax = 60_000
 
 /** The result of a request. */
 type StartedReplacement = Static<typeof StartedReplacementSchema>
@@ -136,14 +132,18 @@ export class Replacements {
   }
 
   /** Starts the loop that advances the replacements while this peer leads. */
-  start(loops: Loops, isMember: () => boolean): Loop {
-    return loops.repeat('replace a peer', passMs, () => (isMember() ? this.pass() : undefined))
+  start(loops: Loops): void {
+    loops.poll(this.#cluster, {
+      task: 'replace a peer',
+      on: 'leader',
+      everyMs: passMs,
+      pass: state => this.pass(state),
+    })
   }
 
   /** Takes one step of each replacement. Each step fails if the task was cancelled or changed meanwhile. */
-  async pass(): Promise<void> {
-    const state = await this.#cluster.state(stateAgeMsMax)
-    if (!state.is_leader || state.unreported) return
+  async pass(state: ClusterState): Promise<void> {
+    if (state.unreported) return
     for (const replacement of replacements.all(state).values()) {
       // Its task is about to end it.
       if (isBeingCancelled(state, replacement.old)) continue

@@ -4,7 +4,7 @@
 
 import type { Clock } from '../../../common/clock.ts'
 import type { Log } from '../../../common/log.ts'
-import type { Loop, Loops } from '../../../common/loop.ts'
+import { type Loop, type Loops, stateAgeMsMax } from '../../../common/loop.ts'
 import type { Random } from '../../../common/random.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import {
@@ -55,10 +55,6 @@ interface Attempts {
 }
 
 const passMs = 2_000
-/**
- * The greatest age at which the cached cluster state is used. Any change invalidates it earlier.
- */
-const stateAgeMsMax = 60_000
 /** The codes by which a peer reports that it reaches no leader. */
 const outageCodes = ['no_leader', 'only_log_lost', 'addresses_changed']
 

@@ -3,7 +3,7 @@
 // dispatcher deliver through it.
 import { isDeepStrictEqual } from 'node:util'
 import { ShoalError } from '../../../common/errors.ts'
-import type { Loop, Loops } from '../../../common/loop.ts'
+import { type Loops, stateAgeMsMax } from '../../../common/loop.ts'
 import type { Random } from '../../../common/random.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { DocumentWrite } from '../../../data/command.ts'
@@ -27,10 +27,6 @@ export interface SealedUrlsInit {
 }
 
 const passMs = 2_000
-/**
- * The greatest age at which the cached cluster state is used. Any change invalidates it earlier.
- */
-const stateAgeMsMax = 60_000
 /**
  * The age at which a stored URL that belongs to no alert target is taken for the remains of a
  * failed request.
@@ -91,16 +87,21 @@ export class SealedUrls {
       (thrown: Error) => [{ why: thrown.message, isRefusal: false }],
     )
 
-  start(loops: Loops, isMember: () => boolean): Loop {
-    return loops.repeat('share the URLs of alert targets', passMs, () => isMember() && this.pass())
+  start(loops: Loops): void {
+    loops.poll(this.#cluster, {
+      task: 'share the URLs of alert targets',
+      on: 'member',
+      everyMs: passMs,
+      pass: state => this.pass(state),
+    })
   }
 
   /**
    * Publishes this peer's public key if it may send alerts, and brings the encrypted copies of the
    * URLs up to date.
    */
-  async pass(): Promise<void> {
-    const state = await this.#cluster.state(stateAgeMsMax)
+  async pass(state: ClusterState): Promise<void> {
+    if (this.#init.selfId() === null) return
     if (!state.reachable || state.removed || state.duplicate) return
     const decide = async (now: ClusterState) => {
       const writes = await this.#keyWrites(now)

@@ -4,7 +4,7 @@
 
 import { readFile } from 'node:fs/promises'
 import type { Clock } from '../../../common/clock.ts'
-import type { Loops } from '../../../common/loop.ts'
+import { type Loops, stateAgeMsMax } from '../../../common/loop.ts'
 import { replaceFile } from '../../../common/os/replace-file.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { ClusterState, PeerRecord } from '../../../data/state.ts'
@@ -56,10 +56,6 @@ const saveMs = 300_000
  * end soon after the system disk works again.
  */
 const saveRetryMs = 10_000
-/**
- * The greatest age at which the cached cluster state is used. Any change invalidates it earlier.
- */
-const stateAgeMsMax = 60_000
 
 /** Returns the peers that record the trends of I/O and capacity, oldest first. */
 export function recordersOf({ peers }: ClusterState): PeerRecord[] {
@@ -80,20 +76,14 @@ export class TrendRecorder {
     this.#init = init
   }
 
-  /** Starts the recording, and returns the function that stops and saves it. */
+  /** Starts the recording, and returns the function that saves it a last time. */
   start(loops: Loops): () => Promise<void> {
     const pass = () => this.#save().then(() => saveMs)
     const saving = loops.create({ task: 'save the trends', pass, retryMs: saveRetryMs })
     saving.wake(saveMs)
-    const started = [
-      loops.repeat('record the I/O', ranges.hour.stepMs, () => this.#sample()),
-      loops.repeat('record the tasks', tasksMs, () => this.#observeTasks()),
-      saving,
-    ]
-    return () => {
-      for (const loop of started) loop.stop()
-      return loops.attempt('save the trends', () => this.#save())
-    }
+    loops.repeat('record the I/O', ranges.hour.stepMs, () => this.#sample())
+    loops.repeat('record the tasks', tasksMs, () => this.#observeTasks())
+    return () => loops.attempt('save the trends', () => this.#save())
   }
 
   /** Returns the names of the peers to ask instead, or none if this peer records. */

@@ -1,5 +1,6 @@
 // Exports backups read-only over NBD (docs/internals/backups.md). The commands write the documents, and a
 // loop gives each export of this peer its socket, also after a restart of the daemon.
+
 import { join } from 'node:path'
 import type { Static } from 'typebox'
 import { ShoalError } from '../../../common/errors.ts'
@@ -113,18 +114,12 @@ export class BackupExports {
       task: 'serve the exported backups',
       pass: () => this.#pass(),
       retryMs,
+      followsChanges: true,
     })
     this.#loop.wake()
-  }
-
-  /** Checks the exports again soon. Call it after every change of the cluster state. */
-  wake(): void {
-    this.#loop?.wake()
-  }
-
-  stop(): void {
-    this.#loop?.stop()
-    for (const id of this.#sockets.keys()) this.#close(id)
+    loops.onStop(() => {
+      for (const id of this.#sockets.keys()) this.#close(id)
+    })
   }
 
   /**
@@ -208,7 +203,7 @@ export class BackupExports {
     if (!this.#sockets.has(id) || this.#errors.get(id) === message) return
     if (message === undefined) this.#errors.delete(id)
     else this.#errors.set(id, message)
-    this.wake()
+    this.#loop?.wake()
   }
 
   #close(id: string): void {

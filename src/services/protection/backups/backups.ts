@@ -34,7 +34,9 @@ import {
   verifyJobView,
 } from './job-views.ts'
 import { abandonRestores, jointRestores } from './restoring/restore-task.ts'
-import { findTarget, refuseUnfit, type Targets } from './targets/targets.ts'
+import { refuseUnfit } from './targets/target-checks.ts'
+import { findTarget } from './targets/target-records.ts'
+import type { Targets } from './targets/targets.ts'
 import { backupStep, cancelBackup } from './writing/backup-task.ts'
 import { newBackupName, newBackups } from './writing/queue.ts'
 

@@ -38,7 +38,7 @@ import {
   restoreStep,
 } from './restoring/restorer.ts'
 import type { StoredBackups } from './stored-backups.ts'
-import { findTarget } from './targets/targets.ts'
+import { findTarget } from './targets/target-records.ts'
 
 /** A restore to start. */
 export interface NewRestore extends BackupSelector {

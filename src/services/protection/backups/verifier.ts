@@ -23,7 +23,8 @@ import { whileRecorded } from './manual-verifications.ts'
 import type { TestRestores } from './restoring/test-restores.ts'
 import { markDefault } from './targets/default-verification.ts'
 import type { VerifySchema } from './targets/schemas.ts'
-import { findTarget, type Targets } from './targets/targets.ts'
+import { findTarget } from './targets/target-records.ts'
+import type { Targets } from './targets/targets.ts'
 
 const checkpointMs = 10_000
 /** The number of parts that a verification reads at once. */

@@ -9,6 +9,7 @@ import { toShoalError } from '../../../common/errors.ts'
 import { invariant } from '../../../common/invariant.ts'
 import type { Log } from '../../../common/log.ts'
 import type { Loop, Loops } from '../../../common/loop.ts'
+import { stateAgeMsMax } from '../../../common/loop.ts'
 import { whileTicking } from '../../../common/ticking.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { ClusterState, JobError, JobStatus } from '../../../data/state.ts'
@@ -27,8 +28,6 @@ const mirrorBackoff = new Backoff(1_000, 30_000)
  */
 const backupBackoff = new Backoff(1_000, 300_000)
 const reportMs = 3_000
-/** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
-const stateAgeMsMax = 10_000
 /**
  * The longest text in the status of a job, in characters. The cluster state accepts 1,024 bytes,
  * and a character has at most three.
@@ -73,6 +72,8 @@ export class JobRunner {
       retryMs: mirrorBackoff.maxMs,
       gapMs: passGapMs.min,
     })
+    loops.onChange(() => this.wake())
+    loops.onStop(() => this.stop())
   }
 
   /** Schedules a pass. Call it after every change of the cluster state. */

@@ -4,7 +4,7 @@
 import type { Static } from 'typebox'
 import { formatInterval } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
-import type { Loop, Loops } from '../../../common/loop.ts'
+import type { Loops } from '../../../common/loop.ts'
 import { watchChanges } from '../../../data/change-watch.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { Command, DocumentWrite } from '../../../data/command.ts'
@@ -28,8 +28,6 @@ import type { ReleaseSchema } from './schemas.ts'
  * because a delay can end by itself.
  */
 const passGapMs = { min: 1_000, max: 60_000 }
-/** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
-const stateAgeMsMax = 10_000
 
 /**
  * An expected protection (a term) of a volume, such as hourly snapshots, that the operator has
@@ -50,36 +48,19 @@ export interface Release {
 /** Records in the cluster state which snapshots, backups and mirrors each volume is owed. */
 export class Obligations {
   readonly #cluster: ClusterPort
-  readonly #selfId: () => number | null
-  #loop: Loop | undefined
 
-  constructor({ cluster, selfId }: { cluster: ClusterPort; selfId: () => number | null }) {
+  constructor(cluster: ClusterPort) {
     this.#cluster = cluster
-    this.#selfId = selfId
   }
 
   start(loops: Loops): void {
-    this.#loop = loops.create({
+    loops.follow(this.#cluster, {
       task: 'record what the volumes are owed',
-      pass: async () => ((await this.record()) ? 0 : passGapMs.max),
+      on: 'leader',
+      pass: async state => ((await this.record(state)) ? 0 : passGapMs.max),
       retryMs: 10_000,
       gapMs: passGapMs.min,
     })
-  }
-
-  /** Updates the obligations soon. Call it after every change of the cluster state. */
-  wake(): void {
-    this.#loop?.wake()
-  }
-
-  stop(): void {
-    this.#loop?.stop()
-  }
-
-  /** On the leader, stores some of the obligations that have changed, and returns whether there were any. */
-  async record(): Promise<boolean> {
-    const state = this.#selfId() === null ? null : await this.#cluster.state(stateAgeMsMax)
-    return state?.is_leader ? this.#recordSome(state) : false
   }
 
   /**
@@ -90,11 +71,12 @@ export class Obligations {
   async recordAfter<T>(request: Promise<T>): Promise<T> {
     const result = await request
     // An equal request may have added the schedule, so this must not count as a change by this one.
-    await watchChanges(async () => this.#recordSome(await this.#cluster.state())).catch(() => false)
+    await watchChanges(async () => this.record(await this.#cluster.state())).catch(() => false)
     return result
   }
 
-  async #recordSome(state: ClusterState): Promise<boolean> {
+  /** Stores some of the obligations that have changed, and returns whether there were any. */
+  async record(state: ClusterState): Promise<boolean> {
     const changesIn = async (now: ClusterState) =>
       changesOf(now, obligationsAt(now, await this.#timeOf(now))).slice(0, writesPerCommandMax)
     if ((await changesIn(state)).length === 0) return false

@@ -4,7 +4,7 @@
 import { Backoff } from '../../../common/backoff.ts'
 import { ShoalError, toShoalError } from '../../../common/errors.ts'
 import { type Labels, scheduleLabel } from '../../../common/labels.ts'
-import type { Loop, Loops } from '../../../common/loop.ts'
+import { type Loop, type Loops, stateAgeMsMax } from '../../../common/loop.ts'
 import { timeStamp } from '../../../common/names.ts'
 import { systemRandom } from '../../../common/random.ts'
 import type { ClusterState } from '../../../data/state.ts'
@@ -46,8 +46,6 @@ const freezerTimeoutMs = 60_000
 const reportGapMs = 3_600_000
 const failuresMax = 100
 const textLengthMax = 200
-/** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
-const stateAgeMsMax = 10_000
 
 /** A scheduled snapshot that is due, and that this peer waits to take. Times are monotonic. */
 interface Waiting {
@@ -77,17 +75,9 @@ export class ScheduleRunner {
       pass: async () => Math.min(await this.#pass(loops), passGapMs.max),
       retryMs: 10_000,
       gapMs: passGapMs.min,
+      followsChanges: true,
     })
-  }
-
-  /** Schedules a pass. Call it after every change of the cluster state. */
-  wake(): void {
-    this.#loop?.wake()
-  }
-
-  stop(): void {
-    this.#loop?.stop()
-    this.#stop.abort()
+    loops.onStop(() => this.#stop.abort())
   }
 
   /** Starts the work that is due, and returns the time until the next pass if nothing changes. */
@@ -176,7 +166,7 @@ export class ScheduleRunner {
       )
     } finally {
       this.#running.delete(key)
-      this.wake()
+      this.#loop?.wake()
     }
   }
 
@@ -271,7 +261,7 @@ export class ScheduleRunner {
     if (owner !== undefined && !volumeWithId(state, owner)) return
     const subject = owner === undefined ? `schedule ${name}` : `volume ${owner}`
     const message = `schedule ${titleOf(state, schedule)} ${text}`
-    await cluster.change({ type: 'record_event', severity: 'warn', code, subject, message })
+    await cluster.recordEvent({ severity: 'warn', code, subject, message })
   }
 }
 

@@ -4,12 +4,12 @@ import { createHash } from 'node:crypto'
 import type { Clock } from '../../../common/clock.ts'
 import type { Config } from '../../../common/config.ts'
 import { ShoalError, toShoalError } from '../../../common/errors.ts'
-import type { Loop, Loops } from '../../../common/loop.ts'
+import type { Loops } from '../../../common/loop.ts'
 import { systemRandom } from '../../../common/random.ts'
 import { type Caller, roles } from '../../../common/roles.ts'
 import { type Grant, parseSignInTokenName, signInTokenName } from '../../../common/sign-in.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import type { ApiTokenRecord } from '../../../data/state.ts'
+import type { ApiTokenRecord, ClusterState } from '../../../data/state.ts'
 import { projects } from '../../../state/documents/projects.ts'
 import type { ApiTokens, TokenView } from '../tokens.ts'
 import { type Identity, Provider } from './provider.ts'
@@ -140,15 +140,19 @@ export class SignIn {
     })
   }
 
-  start(loops: Loops, isMember: () => boolean): Loop {
-    return loops.repeat('delete expired sign-ins', sweepMs, () => isMember() && this.sweep())
+  start(loops: Loops): void {
+    loops.poll(this.#cluster, {
+      task: 'delete expired sign-ins',
+      on: 'leader',
+      everyMs: sweepMs,
+      pass: state => this.sweep(state),
+    })
   }
 
-  /** Deletes the expired tokens of sign-ins, if this peer is the leader. */
-  async sweep(): Promise<void> {
-    const { is_leader, api_tokens } = await this.#cluster.state(sweepMs)
+  /** Deletes the expired tokens of sign-ins. */
+  async sweep({ api_tokens }: ClusterState): Promise<void> {
     const own = api_tokens.filter(one => parseSignInTokenName(one.name))
-    if (!is_leader || own.length === 0) return
+    if (own.length === 0) return
     const nowMs = await this.#cluster.nowMs()
     for (const { name, expires_ms } of own) if (expires_ms <= nowMs) await this.#revoke(name)
   }

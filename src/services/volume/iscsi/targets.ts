@@ -374,5 +374,5 @@ export async function clearReservations(cluster: ClusterPort, name: string): Pro
   }
   const event = { code: 'reservations_cleared', subject: `volume ${volume}` }
   const message = `the SCSI reservations of ${name} were cleared`
-  await cluster.change({ type: 'record_event', severity: 'warn', message, ...event })
+  await cluster.recordEvent({ severity: 'warn', message, ...event })
 }

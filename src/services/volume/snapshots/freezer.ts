@@ -1,7 +1,7 @@
 // Freezes the file systems on volumes while their snapshots are taken, be they mounted on this peer or inside
 // one of its virtual machines (docs/internals/backups.md). It also thaws those that a freeze has left behind.
 import { ShoalError } from '../../../common/errors.ts'
-import type { Loop, Loops } from '../../../common/loop.ts'
+import type { Loops } from '../../../common/loop.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type ClusterState, peerName, type VolumeRecord } from '../../../data/state.ts'
 import { freezes, thawerOf } from '../../../state/documents/freezes.ts'
@@ -168,17 +168,20 @@ export class Freezer<Guest extends GuestProcess = GuestProcess> {
     for (const id of ids) this.#busy.delete(id)
   }
 
-  /** Starts the loop that calls `thawLeftovers` while this peer `isMember`. */
-  start(loops: Loops, isMember: () => boolean): Loop {
-    return loops.repeat('thaw what a snapshot has left frozen', checkMs, async () => {
-      if (isMember()) await this.thawLeftovers()
+  /** Starts the loop that calls `thawLeftovers`. */
+  start(loops: Loops): void {
+    loops.poll(this.#cluster, {
+      task: 'thaw what a snapshot has left frozen',
+      on: 'member',
+      everyMs: checkMs,
+      pass: state => this.thawLeftovers(state),
     })
   }
 
   /** Begins to thaw the volumes whose freeze has lost its process, or whose guest has migrated here. */
-  async thawLeftovers(): Promise<void> {
-    const state = await this.#cluster.state(checkMs)
+  async thawLeftovers(state: ClusterState): Promise<void> {
     const self = this.#init.selfId()
+    if (self === null) return
     if (state.leader === self) await this.#endThoseOfClients(state)
     const volumes = [...freezes.all(state)].flatMap(([id, freeze]) => {
       const volume = volumeWithId(state, Number(id))

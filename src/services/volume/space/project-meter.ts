@@ -1,6 +1,6 @@
 // Adds up the leader's measurements of volumes by project, and records the sums in the cluster state, where
 // every peer checks them against the limits.
-import type { Loop, Loops } from '../../../common/loop.ts'
+import type { Loops } from '../../../common/loop.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type ClusterState, isRecycled } from '../../../data/state.ts'
 import { type Project, projects } from '../../../state/documents/projects.ts'
@@ -38,14 +38,17 @@ export class ProjectMeter {
     this.#watch = watch
   }
 
-  start(loops: Loops, isMember: () => boolean): Loop {
-    return loops.repeat('add up the space of the projects', passMs, () => isMember() && this.pass())
+  start(loops: Loops): void {
+    loops.poll(this.#cluster, {
+      task: 'add up the space of the projects',
+      on: 'leader',
+      everyMs: passMs,
+      pass: state => this.pass(state),
+    })
   }
 
-  /** Records what has changed. It does nothing unless this peer is the leader. */
-  async pass(): Promise<void> {
-    const state = await this.#cluster.state(passMs)
-    if (!state.is_leader) return
+  /** Records what has changed. */
+  async pass(state: ClusterState): Promise<void> {
     const decide = (current: ClusterState) => this.#spaceWrites(current)
     if (decide(state).length > 0) await this.#cluster.change(decide)
   }

@@ -4,7 +4,7 @@
 
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
-import type { Loop, Loops } from '../../../common/loop.ts'
+import type { Loops } from '../../../common/loop.ts'
 import { formatSize } from '../../../common/units.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { Command } from '../../../data/command.ts'
@@ -83,18 +83,23 @@ export class SpaceWatch {
     this.#readFreeSpace = readFreeSpace
   }
 
-  start(loops: Loops, isMember: () => boolean): Loop {
-    const pass = async () => {
+  start(loops: Loops): void {
+    let pauseMs = passMs
+    const pass = async (state: ClusterState) => {
       const startedMs = this.#clock.monotonicMs()
-      if (isMember()) await this.pass()
-      return Math.max(
-        passMs,
-        pauseFactor * Math.min(budgetMs, this.#clock.monotonicMs() - startedMs),
-      )
+      await this.pass(state)
+      const tookMs = this.#clock.monotonicMs() - startedMs
+      pauseMs = Math.max(passMs, pauseFactor * Math.min(budgetMs, tookMs))
+      return pauseMs
     }
-    const loop = loops.create({ task: 'watch the space of the volumes', pass, retryMs: passMs })
-    loop.wake(passMs)
-    return loop
+    loops.follow(this.#cluster, {
+      task: 'watch the space of the volumes',
+      on: 'leader',
+      pass,
+      onFollower: () => this.#measurements.clear(),
+      retryMs: passMs,
+      gapMs: () => pauseMs,
+    })
   }
 
   /** Returns the latest measurement of a volume, which can be some minutes old. */
@@ -103,12 +108,10 @@ export class SpaceWatch {
   }
 
   /** Measures the volumes that are due, oldest measurement first, and updates the report. */
-  async pass(): Promise<void> {
-    const state = await this.#cluster.state(passMs)
-    const volumes = state.is_leader ? state.volumes.filter(hasData) : []
+  async pass(state: ClusterState): Promise<void> {
+    const volumes = state.volumes.filter(hasData)
     const ids = new Set(volumes.map(one => one.id))
     for (const id of this.#measurements.keys()) if (!ids.has(id)) this.#measurements.delete(id)
-    if (!state.is_leader) return
     const pools = await this.#readFreeSpace(state)
     const limitOf = snapshotLimitsInBytes(state)
     const projectOf = projectLookup(state)

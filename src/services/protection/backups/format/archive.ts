@@ -3,7 +3,8 @@
 import { createHash } from 'node:crypto'
 import { ShoalError } from '../../../../common/errors.ts'
 import { mutant } from '../../../../common/mutants.ts'
-import type { Bucket, ObjectEntry } from './bucket.ts'
+import type { Bucket, ObjectEntry } from '../../../buckets/bucket.ts'
+import { refusalIn } from '../../../buckets/bucket.ts'
 import { catalogOf, type Entry, imageKey, lostBackups, trustedNotes } from './catalog.ts'
 import {
   type BackupId,
@@ -28,7 +29,7 @@ import { ManifestCache } from './manifest-cache.ts'
 import { type ManifestRecord, Manifests } from './manifests.ts'
 import { Marker, markerKey } from './marker.ts'
 import { Notes } from './notes.ts'
-import { inParallel, Objects, type Reporter, refusalIn, tryAll } from './objects.ts'
+import { inParallel, Objects, type Reporter, tryAll } from './objects.ts'
 import { type Coverage, Parts } from './parts.ts'
 
 /** The name of the object with which release 1.0 marked a chain in which it had found damage. */
@@ -428,7 +429,7 @@ export class Archive {
     const { locks } = this.bucket
     if (!locks) return
     const endMs = locks.nextEndMs()
-    const sequence = locks.extensions.nextSequence(end, endMs)
+    const sequence = locks.extensions.nextSequence(chainPrefix(end), endMs)
     if (sequence > end.sequence) return
     const from = partPrefix({ ...end, sequence })
     const bound = partPrefix({ ...end, sequence: end.sequence + 1 })
@@ -446,7 +447,7 @@ export class Archive {
       async entry => (await locks.extend(entry, endMs)) || this.objects.reject([entry]),
     )
     if (needsImage) await this.extendLocks(image!, depth + 1)
-    locks.extensions.record(end, endMs)
+    locks.extensions.record(chainPrefix(end), end.sequence, endMs)
   }
 
   async #lastLockEnd(entries: readonly ObjectEntry[]): Promise<number | null> {

@@ -1,6 +1,6 @@
 // Derives the state of each backup from the manifests and the notes in its target, as pure functions.
 import { newLineage } from '../../../../common/lineage.ts'
-import type { Bucket, ObjectEntry } from './bucket.ts'
+import type { Bucket, ObjectEntry } from '../../../buckets/bucket.ts'
 import {
   type BackupId,
   claimsIn,

@@ -2,9 +2,10 @@
 // manifest, each is encrypted, signed and locked, and a reader tries every version.
 
 import { isDeepStrictEqual } from 'node:util'
+import type { ObjectEntry } from '../../../buckets/bucket.ts'
+import { refusalIn } from '../../../buckets/bucket.ts'
 import type { SavedMirror } from '../../mirrors/adoptions.ts'
-import type { ObjectEntry } from './bucket.ts'
-import { type Objects, refusalIn, tryAll } from './objects.ts'
+import { type Objects, tryAll } from './objects.ts'
 
 /** The earlier ones serve a restore from a time before a mistake. */
 const keptCount = 30

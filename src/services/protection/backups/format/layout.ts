@@ -5,7 +5,7 @@ import { isTimeZone } from '../../../../common/calendar.ts'
 import { mutant } from '../../../../common/mutants.ts'
 import { timeStamp } from '../../../../common/names.ts'
 import type { BackupSchedule } from '../../../../data/state.ts'
-import type { ObjectEntry } from './bucket.ts'
+import type { ObjectEntry } from '../../../buckets/bucket.ts'
 import type { Range } from './ranges.ts'
 import type { SavedSettings } from './settings.ts'
 

@@ -1,7 +1,7 @@
 // Remembers the manifests of one target between jobs, so that a backup does not read all earlier ones again
 // (docs/internals/backups.md). An entry counts only while the listing shows the same version with the same
 // entity tag.
-import type { ObjectEntry } from './bucket.ts'
+import type { ObjectEntry } from '../../../buckets/bucket.ts'
 import type { Manifest } from './layout.ts'
 
 /** The limit on the total length of the cached manifests. Half of it is kept free of lists of parts. */

@@ -4,10 +4,11 @@
 import { createHash } from 'node:crypto'
 import type { ShoalError } from '../../../../common/errors.ts'
 import { mutant } from '../../../../common/mutants.ts'
-import type { ObjectEntry } from './bucket.ts'
+import type { ObjectEntry } from '../../../buckets/bucket.ts'
+import { refusalIn } from '../../../buckets/bucket.ts'
 import { type BackupId, backupsIn, type Manifest, manifestKey, parseManifest } from './layout.ts'
 import { type CheckedManifest, type ManifestCache, withoutParts } from './manifest-cache.ts'
-import { inParallel, type Objects, refusalIn } from './objects.ts'
+import { inParallel, type Objects } from './objects.ts'
 
 /** What a target has under the name of a manifest. */
 export interface ManifestRecord {

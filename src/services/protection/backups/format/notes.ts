@@ -2,9 +2,10 @@
 // so an intruder can remove one. A second object with a code in its name shows that Shoal has written it.
 import { hash } from 'node:crypto'
 import { native } from '../../../../native.ts'
-import type { ObjectEntry } from './bucket.ts'
+import type { ObjectEntry } from '../../../buckets/bucket.ts'
+import { refusalIn } from '../../../buckets/bucket.ts'
 import { type Note, noteKey, notesIn, type PartDigests, type Position } from './layout.ts'
-import { inParallel, type Objects, refusalIn } from './objects.ts'
+import { inParallel, type Objects } from './objects.ts'
 
 const tagPattern = /\.[0-9a-f]{32}$/
 /** Takes the place of a part's name in a receipt for several parts. */

@@ -1,8 +1,10 @@
 // Lists, loads and stores the objects of one target, for the readers of its manifests, parts and notes.
 // It adds the encryption to a bucket, and passes on what those readers reject.
-import { ShoalError } from '../../../../common/errors.ts'
+
+import type { ShoalError } from '../../../../common/errors.ts'
 import { type BackupObject, native, type UploadContent } from '../../../../native.ts'
-import type { Bucket, ObjectEntry } from './bucket.ts'
+import type { Bucket, ObjectEntry } from '../../../buckets/bucket.ts'
+import { refusalIn } from '../../../buckets/bucket.ts'
 import type { BackupId } from './layout.ts'
 import { Signer } from './signer.ts'
 
@@ -113,13 +115,4 @@ export async function tryAll<T>(
   const refusals: unknown[] = []
   await inParallel(items, item => work(item).catch(thrown => refusals.push(refusalIn(thrown))))
   if (refusals.length > 0) throw refusals[0]
-}
-
-/**
- * Returns the error with which a server has refused one object, and throws any other. An intruder can
- * cause that for its own objects, for example with an archive class or a lock.
- */
-export function refusalIn(thrown: unknown): ShoalError {
-  if (thrown instanceof ShoalError && thrown.code === 'refused') return thrown
-  throw thrown
 }

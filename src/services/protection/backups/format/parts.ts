@@ -2,10 +2,11 @@
 // (docs/internals/backups.md).
 import type { ShoalError } from '../../../../common/errors.ts'
 import { type BackupObject, type BackupPart, native, unwrap } from '../../../../native.ts'
+import type { ObjectEntry } from '../../../buckets/bucket.ts'
+import { refusalIn } from '../../../buckets/bucket.ts'
 import { whileOpen } from '../../jobs/job.ts'
-import type { ObjectEntry } from './bucket.ts'
 import { cover, type Part, type PartDigests, partKey, partName, partsIn } from './layout.ts'
-import { type Objects, refusalIn } from './objects.ts'
+import type { Objects } from './objects.ts'
 import { mergeRanges, type Range, rangeOf } from './ranges.ts'
 
 /** The stored parts of one backup. */

@@ -55,8 +55,7 @@ export class DamageLog {
     const clones = [...new Set(claims.map(one => one.volume))].sort()
     if (clones.length === 0) return
     const more = clones.length > 3 ? ` and ${clones.length - 3} more` : ''
-    await this.#cluster.change({
-      type: 'record_event',
+    await this.#cluster.recordEvent({
       severity: 'warn',
       code: 'clone_backups_damaged',
       subject: `backup target ${this.#archive.name}`,

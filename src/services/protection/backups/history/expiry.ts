@@ -17,6 +17,7 @@ import { lineageOf } from '../../../../state/documents/backup-records.ts'
 import { backupTerms } from '../../../../state/schedules/obligations.ts'
 import { backupSchedulesIn, type NamedSchedule } from '../../../../state/schedules/records.ts'
 import { volumeById } from '../../../../state/sites.ts'
+import { refusalIn } from '../../../buckets/bucket.ts'
 import type { Archive } from '../format/archive.ts'
 import { type Entry, isConfirmed } from '../format/catalog.ts'
 import {
@@ -26,7 +27,6 @@ import {
   manifestPrefix,
   type Position,
 } from '../format/layout.ts'
-import { refusalIn } from '../format/objects.ts'
 import { DamageLog, damagedIn } from './damage.ts'
 import { instantOf } from './groups.ts'
 import { FormerChains, inheritedBackups, writtenBackups } from './history.ts'
@@ -167,8 +167,7 @@ function isBeingRead(
 }
 
 async function reportExpiry(cluster: ClusterPort, archive: Archive, volume: string, share: string) {
-  await cluster.change({
-    type: 'record_event',
+  await cluster.recordEvent({
     severity: 'info',
     code: 'backups_expired',
     subject: `backup target ${archive.name}`,

@@ -16,8 +16,8 @@ import {
   targetFindings,
   upkeeps,
 } from '../../../../state/documents/backup-records.ts'
+import type { ObjectEntry } from '../../../buckets/bucket.ts'
 import type { Archive } from '../format/archive.ts'
-import type { ObjectEntry } from '../format/bucket.ts'
 import { type BackupId, fullName } from '../format/layout.ts'
 import type { Reporter } from '../format/objects.ts'
 import { NewestBackups } from './missing.ts'
@@ -154,8 +154,7 @@ export class FindingLog implements Reporter {
       if (!(await this.#update(merge))) return
       if (state.events.some(one => one.message === message)) return
       const subject = `backup target ${this.#target}`
-      await this.#cluster.change({
-        type: 'record_event',
+      await this.#cluster.recordEvent({
         severity: 'warn',
         code,
         subject,

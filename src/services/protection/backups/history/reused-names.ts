@@ -18,8 +18,7 @@ export async function checkReuse(
   const message = `${where} has backups of an earlier volume, so a restore needs @SNAPSHOT and --all skips it; compare them with "shoal backup list -o wide", and delete them when they are no longer needed`
   if (reusedNames.get(await cluster.state(), where) === id) return
   await cluster.change(reusedNames.edit(where, () => id, id))
-  await cluster.change({
-    type: 'record_event',
+  await cluster.recordEvent({
     severity: 'warn',
     code: 'backup_name_reused',
     subject: `backup target ${archive.name}`,

@@ -21,7 +21,7 @@ import type { TaskKind } from '../../../tasks/task-kind.ts'
 import { settleFollowers } from '../../../tasks/task-steps.ts'
 import type { Job, SiteContext } from '../../jobs/job.ts'
 import { withheldSchedules } from '../format/settings.ts'
-import { findTarget } from '../targets/targets.ts'
+import { findTarget } from '../targets/target-records.ts'
 import { clusterRestoreTask } from './cluster-restore-task.ts'
 
 /**

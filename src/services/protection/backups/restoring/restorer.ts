@@ -219,8 +219,7 @@ export class Restorer {
   async #endTest({ volume, source }: RestoreJobRecord, failure: string | null): Promise<void> {
     const { cluster } = this.#context
     const what = `the test restore of ${fullName(source.target, source)}`
-    await cluster.change({
-      type: 'record_event',
+    await cluster.recordEvent({
       severity: failure ? 'warn' : 'info',
       code: failure ? 'test_restore_failed' : 'test_restore_passed',
       subject: `backup target ${source.target}`,

@@ -130,8 +130,7 @@ export class TestRestores {
       const { code, message } = toShoalError(thrown)
       if (code === 'not_found') return
       if (code !== 'no_space') throw thrown
-      await cluster.change({
-        type: 'record_event',
+      await cluster.recordEvent({
         severity: 'warn',
         code: 'test_restore_skipped',
         subject: `volume ${volumeId}`,

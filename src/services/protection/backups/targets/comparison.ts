@@ -1,8 +1,9 @@
 // Compares a request for a backup target with the stored one, including the secrets that no view shows.
 import type { ClusterState } from '../../../../data/state.ts'
+import { credentialsOf, type NewPlace, parsePlace } from '../../../buckets/places.ts'
 import { parseAgeKey } from './age-key.ts'
+import { findTarget } from './target-records.ts'
 import type { TargetSecretStore } from './target-secrets.ts'
-import { credentialsOf, findTarget, type NewPlace, parsePlace } from './targets.ts'
 
 /**
  * Returns the fields of `wanted` in which the target `name` differs. A null `key` is not compared.

@@ -3,7 +3,7 @@
 import { stat } from 'node:fs/promises'
 import { ShoalError } from '../../../../common/errors.ts'
 import { type BackupObject, native, type UploadContent } from '../../../../native.ts'
-import type { Bucket, DirectoryBucket, ObjectEntry } from '../format/bucket.ts'
+import type { Bucket, DirectoryBucket, ObjectEntry } from '../../../buckets/bucket.ts'
 import { markerKey, unmarkedError } from '../format/marker.ts'
 
 /**

@@ -3,7 +3,7 @@
 // peers that may store data have a copy.
 import { isDeepStrictEqual } from 'node:util'
 import { ShoalError } from '../../../../common/errors.ts'
-import type { Loop, Loops } from '../../../../common/loop.ts'
+import type { Loops } from '../../../../common/loop.ts'
 import { systemRandom } from '../../../../common/random.ts'
 import type { Command } from '../../../../data/command.ts'
 import { Collection } from '../../../../data/documents.ts'
@@ -11,9 +11,9 @@ import { isOnlyOpened } from '../../../../data/level.ts'
 import type { BackupTargetRecord, ClusterState } from '../../../../data/state.ts'
 import { alertSenders, sealingKeys } from '../../../../state/documents/alert-urls.ts'
 import { urlOf } from '../../../../state/sites.ts'
+import type { S3Access } from '../../../buckets/s3/s3.ts'
 import { decrypt, encrypt } from '../../../credentials/secrets.ts'
 import type { SiteContext } from '../../jobs/job.ts'
-import type { S3Access } from '../s3/s3.ts'
 
 /** The secrets of a target. The key is in hex. */
 export interface TargetSecrets {
@@ -30,8 +30,6 @@ export type KeyCopies = Record<string, string>
 /** The copies of each target's inner key, by the target's name. */
 const innerKeys = new Collection<KeyCopies>('backup-inner-key').ownedBy('backup target')
 
-/** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
-const stateAgeMsMax = 60_000
 const passGapMs = 1_000
 
 /** Returns the command that stores or deletes the copies of a target, in the batch of its record. */
@@ -47,7 +45,6 @@ export function copiesOf(state: ClusterState, target: string): KeyCopies | undef
 /** Stores and opens the secrets of targets, and gives new peers their copies. */
 export class TargetSecretStore {
   readonly #context: SiteContext
-  #loop: Loop | undefined
 
   constructor(context: SiteContext) {
     this.#context = context
@@ -82,26 +79,20 @@ export class TargetSecretStore {
   }
 
   start(loops: Loops): void {
-    const pass = () => this.pass().then(() => Infinity)
-    const task = 'share the secrets of backup targets'
-    this.#loop = loops.create({ task, pass, retryMs: passGapMs, gapMs: passGapMs })
-  }
-
-  /** Schedules a pass. Call it after every change of the cluster state. */
-  wake(): void {
-    this.#loop?.wake()
-  }
-
-  stop(): void {
-    this.#loop?.stop()
+    loops.follow(this.#context.cluster, {
+      task: 'share the secrets of backup targets',
+      on: 'member',
+      pass: state => this.pass(state).then(() => Infinity),
+      retryMs: passGapMs,
+      gapMs: passGapMs,
+    })
   }
 
   /** Publishes a holder's public key, updates the copies, and converts the targets of earlier releases. */
-  async pass(): Promise<void> {
+  async pass(state: ClusterState): Promise<void> {
     const { cluster, selfId } = this.#context
     const self = selfId()
     if (self === null) return
-    const state = await cluster.state(stateAgeMsMax)
     const isMember = state.reachable && !state.removed && !state.duplicate
     if (!isMember || state.sites.targets.length === 0 || !holdersOf(state).includes(self)) return
     if (!sealingKeys.get(state, `${self}`)) {

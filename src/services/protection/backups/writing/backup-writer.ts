@@ -348,8 +348,7 @@ export class BackupWriter {
       await expireBackups(cluster, archive, newest, rules)
     } catch (thrown) {
       const message = `old backups of ${newest.volume} in ${archive.name} were not deleted: ${toShoalError(thrown).message}`
-      await cluster.change({
-        type: 'record_event',
+      await cluster.recordEvent({
         severity: 'warn',
         code: 'backup_retention_failed',
         subject: `backup target ${archive.name}`,

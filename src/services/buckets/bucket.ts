@@ -1,17 +1,16 @@
-// The storage of a backup target: named objects that are written whole. This module has the interface
-// and the implementation for a directory; `s3.ts` has that for a bucket.
+// The storage of backup targets and tie-breakers: named objects that are written whole. This module has
+// the interface and the implementation for a directory; `s3/s3.ts` has that for a bucket.
 import { basename, dirname, join } from 'node:path'
-import { type Clock, systemClock } from '../../../../common/clock.ts'
-import { ShoalError } from '../../../../common/errors.ts'
-import { systemRandom } from '../../../../common/random.ts'
+import { type Clock, systemClock } from '../../common/clock.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { systemRandom } from '../../common/random.ts'
 import {
   type BackupObject,
   type DirectoryEntry,
   native,
   type ObjectContent,
   type UploadContent,
-} from '../../../../native.ts'
-import { chainPrefix, type Position } from './layout.ts'
+} from '../../native.ts'
 
 /** An operation on a directory fails after this time without progress. */
 const stallMs = 30_000
@@ -84,16 +83,16 @@ export class Extensions {
   readonly #sequences = new Map<string, number>()
   #endMs = 0
 
-  /** Returns the first position in the chain of `at` that may not be locked until `endMs`. */
-  nextSequence(at: Position, endMs: number): number {
-    return endMs === this.#endMs ? (this.#sequences.get(chainPrefix(at)) ?? -1) + 1 : 0
+  /** Returns the first position in `chain` that may not be locked until `endMs`. */
+  nextSequence(chain: string, endMs: number): number {
+    return endMs === this.#endMs ? (this.#sequences.get(chain) ?? -1) + 1 : 0
   }
 
-  /** Records that `at` and all backups before it in its chain are locked until `endMs`. */
-  record(at: Position, endMs: number): void {
+  /** Records that the backups of `chain` up to `sequence` are locked until `endMs`. */
+  record(chain: string, sequence: number, endMs: number): void {
     if (endMs !== this.#endMs) this.#sequences.clear()
     this.#endMs = endMs
-    this.#sequences.set(chainPrefix(at), at.sequence)
+    this.#sequences.set(chain, sequence)
   }
 }
 
@@ -201,4 +200,13 @@ export class DirectoryBucket implements Bucket, ExclusiveBucket {
         : 'check that the directory exists and is writable on every voter',
     })
   }
+}
+
+/**
+ * Returns the error with which a server has refused one object, and throws any other. An intruder can
+ * cause that for its own objects, for example with an archive class or a lock.
+ */
+export function refusalIn(thrown: unknown): ShoalError {
+  if (thrown instanceof ShoalError && thrown.code === 'refused') return thrown
+  throw thrown
 }

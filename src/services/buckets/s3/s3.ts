@@ -1,11 +1,11 @@
 // A backup target in a bucket of an S3 service. This module signs the requests, interprets the replies
 // and retries; the addon sends them, so the objects stay out of JavaScript.
 import { getCACertificates } from 'node:tls'
-import { Backoff } from '../../../../common/backoff.ts'
-import { sleep, systemClock } from '../../../../common/clock.ts'
-import { ShoalError } from '../../../../common/errors.ts'
-import { proxyFor } from '../../../../common/os/proxy.ts'
-import type { BackupPlace } from '../../../../data/state.ts'
+import { Backoff } from '../../../common/backoff.ts'
+import { sleep, systemClock } from '../../../common/clock.ts'
+import { ShoalError } from '../../../common/errors.ts'
+import { proxyFor } from '../../../common/os/proxy.ts'
+import type { BackupPlace } from '../../../data/state.ts'
 import {
   type BackupObject,
   native,
@@ -13,9 +13,9 @@ import {
   type ObjectStatus,
   type UploadContent,
   unwrap,
-} from '../../../../native.ts'
-import type { Bucket, ExclusiveBucket, ObjectEntry } from '../format/bucket.ts'
-import { refusalIn } from '../format/objects.ts'
+} from '../../../native.ts'
+import type { Bucket, ExclusiveBucket, ObjectEntry } from '../bucket.ts'
+import { refusalIn } from '../bucket.ts'
 import { type Credentials, credentialSource } from './s3-credentials.ts'
 import {
   isUnsupportedRequest,

@@ -6,11 +6,17 @@ import { type Clock, systemClock } from '../../../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../../../common/errors.ts'
 import { systemRandom } from '../../../../common/random.ts'
 import { type BackupObject, native, type UploadContent } from '../../../../native.ts'
-import { type Bucket, Extensions, type Locks, type ObjectEntry } from '../format/bucket.ts'
-import { isDeletionNote } from '../format/layout.ts'
-import { refusalIn, tryAll } from '../format/objects.ts'
-import type { S3Bucket, Version } from './s3.ts'
-import { textOf } from './xml.ts'
+import {
+  type Bucket,
+  Extensions,
+  type Locks,
+  type ObjectEntry,
+  refusalIn,
+} from '../../../buckets/bucket.ts'
+import type { S3Bucket, Version } from '../../../buckets/s3/s3.ts'
+import { textOf } from '../../../buckets/s3/xml.ts'
+import { isDeletionNote } from './layout.ts'
+import { tryAll } from './objects.ts'
 
 /**
  * The length of the lock with which a bucket's object lock is tested. It is long enough to end

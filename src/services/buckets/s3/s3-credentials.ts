@@ -2,8 +2,8 @@
 // of AWS finds on this peer.
 import { Agent } from 'node:https'
 import { getCACertificates } from 'node:tls'
-import { ShoalError } from '../../../../common/errors.ts'
-import { proxyFor } from '../../../../common/os/proxy.ts'
+import { ShoalError } from '../../../common/errors.ts'
+import { proxyFor } from '../../../common/os/proxy.ts'
 
 /** The credentials with which one request is signed. */
 export interface Credentials {

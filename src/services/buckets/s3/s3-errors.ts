@@ -1,6 +1,6 @@
 // Turns the failures of an S3 service into errors that name their cause and the next step.
-import { ShoalError } from '../../../../common/errors.ts'
-import type { ObjectStatus } from '../../../../native.ts'
+import { ShoalError } from '../../../common/errors.ts'
+import type { ObjectStatus } from '../../../native.ts'
 import { textOf } from './xml.ts'
 
 const replace = 'add the target again with --replace'
