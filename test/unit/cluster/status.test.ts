@@ -145,6 +145,10 @@ status('warns about a disk that is in but not open, with the cause', () => {
   const opening = 'disk_not_open: disk 2 (/srv/disk2) on p2 is still opening'
   assert.match(codes(reported('opening'))[0]!, opening)
   assert.match(codes(reported('failed'))[0]!, 'is not in service: its store is failed')
+  const leaderless = of(state => Object.assign(state, { reachable: false }), reported('failed'))
+  const waiting = leaderless.reasons.find(one => one.code === 'disk_not_open')!
+  assert.match(waiting.message, 'is still opening')
+  assert.is(leaderless.reasons[waiting.cause!]?.code, 'no_leader')
   const [unlisted] = of(() => undefined, { self: 2 }).reasons
   assert.is(unlisted!.next, 'on p2: shoal disk add /srv/disk2 --existing', 'a local disk')
   const down = (state: ClusterState) => {
@@ -576,6 +580,28 @@ status(
     assert.equal(progressOf({}), [], 'a full copy is part of the rebuild')
   },
 )
+
+status('a disk whose peer has stopped is not shown as catching up', () => {
+  const countOf = (change: (state: ClusterState) => unknown) => {
+    const state = threePeers()
+    const joining = { disk: 3, source: 1, join_at: 1 } as never
+    state.policies[0]!.pgs = [{ ...makePg(0, [1, 2, 3], [1, 2]), joining }]
+    change(state)
+    return resyncTasks(state, { joins: [] }).length
+  }
+  assert.is(
+    countOf(() => undefined),
+    1,
+  )
+  assert.is(
+    countOf(state => Object.assign(state.peers[2]!, { state: 'down' })),
+    0,
+  )
+  assert.is(
+    countOf(state => Object.assign(state, { reachable: false })),
+    0,
+  )
+})
 
 status('a drain counts the replicas that have left', () => {
   const before = threePeers()

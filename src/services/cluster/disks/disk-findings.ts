@@ -182,12 +182,14 @@ export function closedStoreFindings(
     if (storeState === 'no_space') return [backingFullFinding(state, disk)]
     // A stalled disk has the finding `drive_hung`.
     if (!isExpected || serving.has(storeState) || storeState === 'stalled') return []
+    // Without a leader every attempt to open a store fails, so that says nothing about its disk.
+    const awaitsLeader = !state.reachable && ['opening', 'failed'].includes(storeState)
     return [
       {
         health: 'warn' as const,
         code: 'disk_not_open',
-        about: [storeState === 'opening' && !state.reachable ? 'leader' : `disk ${disk.id}`],
-        ...describeClosedStore(state, disk, storeState),
+        about: [awaitsLeader ? 'leader' : `disk ${disk.id}`],
+        ...describeClosedStore(state, disk, awaitsLeader ? 'opening' : storeState),
       },
     ]
   })

@@ -2,6 +2,7 @@
 // full belong to the rebuild or the rebalance (movement.ts).
 import { needsFullRebuild } from '../../../common/shards.ts'
 import { formatSize } from '../../../common/units.ts'
+import { downDisks } from '../../../data/presence.ts'
 import type { DataStatus, JoinProgress } from '../../../data/protocol.ts'
 import type { ClusterState, PgRecord } from '../../../data/state.ts'
 import type { TaskView } from './task-view.ts'
@@ -14,9 +15,12 @@ export function resyncTasks(state: ClusterState, data: Pick<DataStatus, 'joins'>
   const pgs = state.policies.flatMap(policy => policy.pgs)
   const pgOf = ({ policy, index }: JoinProgress) =>
     state.policies.find(one => one.id === policy)?.pgs[index]
-  const joins = data.joins.filter(join => isStale(pgOf(join), join.disk))
-  const joining = pgs.flatMap(pg =>
-    pg.joining && isStale(pg, pg.joining.disk) ? pg.joining.disk : [],
+  const away = downDisks(state)
+  const catchesUp = (pg: PgRecord | undefined, disk: number) => !away.has(disk) && isStale(pg, disk)
+  const joins = data.joins.filter(join => catchesUp(pgOf(join), join.disk))
+  // Without a leader, the state keeps the joins of peers that have stopped since.
+  const joining = (state.reachable ? pgs : []).flatMap(pg =>
+    pg.joining && catchesUp(pg, pg.joining.disk) ? pg.joining.disk : [],
   )
   const disks = [...new Set([...joining, ...joins.map(join => join.disk)])].sort((a, b) => a - b)
   if (disks.length === 0) return []
