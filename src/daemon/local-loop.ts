@@ -31,8 +31,8 @@ export function startLocalLoop(init: LocalLoopInit): void {
     diskList: new DiskListRepair({ dir: paths.dir, cluster, clock, log }),
   })
   const grower = new Grower({ listDevices: () => devices.list({ only_devices: true }), loops, log })
-  const pass = async ({ reachable }: ClusterState) => {
-    if (reachable) void loops.attempt('mark the peer as in service', () => init.mark.set())
+  const pass = async (state: ClusterState) => {
+    void loops.attempt('mark the peer as in service', () => init.mark.follow(state))
     grower.wake()
     // This waits for a quorum, which the other steps do not need.
     void loops.attempt('end the transient attachments', () =>

@@ -4,10 +4,13 @@ import type { Options } from './plan.ts'
 import { runSeed } from './run.ts'
 
 /**
- * The mutants that the simulator detects. The tests of tasks and of gossip, and
+ * The mutants that the simulator detects. The tests of tasks, of gossip and of the evidence of a crash, and
  * shown-objects.test.ts, detect the others.
  */
-export type Mutant = Exclude<AnyMutant, `Task${string}` | `Gossip${string}` | 'ShownForgotten'>
+export type Mutant = Exclude<
+  AnyMutant,
+  `Task${string}` | `Gossip${string}` | `Evidence${string}` | 'ShownForgotten'
+>
 
 interface Recorded {
   seed: number

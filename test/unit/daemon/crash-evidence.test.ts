@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { activateMutant, type Mutant } from '../../../src/common/mutants.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
 import { hasSurvivedCrash, ServiceMark } from '../../../src/daemon/directory/crash-evidence.ts'
 
@@ -16,7 +17,7 @@ const sata = `${pci}/ata1/host0/target0:0:0/0:0:0:0/block/sda/sda1`
 const subsystem = 'virtual/nvme-subsystem/nvme-subsys0'
 
 /** Returns a peer that is in service. Each drive is a path below /sys/devices, or null for a file. */
-async function peerWith(drives: (string | null)[], files = {}) {
+async function peerWith(drives: (string | null)[], files = {}, reachable = true) {
   const root = mkdtempSync(join(top, 'machine-'))
   const paths = peerPaths(join(root, 'peer'))
   const disks = drives.map((_, disk_id) => ({ disk_id, path: `${disk_id}` }))
@@ -35,7 +36,7 @@ async function peerWith(drives: (string | null)[], files = {}) {
   }
   mkdirSync(paths.run)
   const mark = new ServiceMark(paths.serviceMark)
-  await mark.set()
+  await mark.follow({ reachable })
   const deviceAt = async (path: string) => (drives[Number(path)] === null ? null : `8:${path}`)
   return { mark, isTrusted: () => hasSurvivedCrash(paths, { root, deviceAt }) }
 }
@@ -44,13 +45,28 @@ const isTrusted = async (drives: (string | null)[], files = {}) =>
   (await peerWith(drives, files)).isTrusted()
 const transport = (name: string) => ({ [`sys/devices/${subsystem}/nvme0/transport`]: `${name}\n` })
 
+/** Declares a test that must pass, and must fail with each of the `mutants`. */
+function rule(name: string, mutants: Mutant[], check: () => Promise<void>): void {
+  test(name, async () => {
+    await check()
+    for (const mutant of mutants) {
+      activateMutant(mutant)
+      const thrown = await check()
+        .catch(error => error)
+        .finally(() => activateMutant(null))
+      assert.instance(thrown, assert.Assertion, `the mutant ${mutant} is not detected`)
+    }
+  })
+}
+
 test('a physical machine with local drives is no image', async () => {
   const sas = `${pci}/host1/port-1:0/end_device-1:0/target1:0:0/1:0:0:0/block/sdb`
   assert.ok(await isTrusted([sata, sas, `${pci}/nvme/nvme0/nvme0n1`]))
   assert.ok(await isTrusted([`${subsystem}/nvme0n1/nvme0n1p2`], transport('pcie')))
 })
 
-test('one disk whose storage can take snapshots removes the evidence', async () => {
+const ofDrives: Mutant[] = ['EvidenceOfRemoteDrive', 'EvidenceOfOneDrive']
+rule('one disk whose storage can take snapshots removes the evidence', ofDrives, async () => {
   for (const other of [
     null,
     'virtual/block/dm-0',
@@ -63,15 +79,30 @@ test('one disk whose storage can take snapshots removes the evidence', async () 
     assert.not(await isTrusted([sata, other], transport('tcp')), `${other}`)
 })
 
-test('a virtual machine, and a peer without disks, have no evidence', async () => {
-  assert.not(await isTrusted([sata], { 'proc/cpuinfo': 'flags\t: fpu hypervisor\n' }))
-  assert.not(await isTrusted([]))
-})
+rule(
+  'a virtual machine, and a peer without disks, have no evidence',
+  ['EvidenceOfGuest'],
+  async () => {
+    assert.not(await isTrusted([sata], { 'proc/cpuinfo': 'flags\t: fpu hypervisor\n' }))
+    assert.not(await isTrusted([]))
+  },
+)
 
-test('a machine that was shut down cleanly may have been copied', async () => {
-  const peer = await peerWith([sata])
-  await peer.mark.remove()
-  await peer.mark.set()
+rule(
+  'a machine that was shut down cleanly may have been copied',
+  ['EvidenceAfterShutdown'],
+  async () => {
+    const peer = await peerWith([sata])
+    await peer.mark.remove()
+    await peer.mark.follow({ reachable: true })
+    await peer.mark.restore()
+    assert.not(await peer.isTrusted())
+  },
+)
+
+rule('an image does not become trusted by a crash', ['EvidenceWithoutLeader'], async () => {
+  const peer = await peerWith([sata], {}, false)
+  await peer.mark.restore()
   assert.not(await peer.isTrusted())
 })
 
