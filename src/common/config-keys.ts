@@ -26,7 +26,7 @@ export const configKeys = {
   'peer.name': {
     kind: 'text',
     default: null,
-    doc: 'Name with which this peer joins, unique in the cluster. Default: the host name.',
+    doc: 'Name with which this peer joins, unique in the cluster. Default: the host name, unless that is localhost.',
   },
   'peer.rack': {
     kind: 'text',

@@ -42,6 +42,8 @@ export interface PeerPaths {
   grantDir: string
   /** The peer's Ed25519 key, mode 0600. */
   identity: string
+  /** Exists while no cluster has seen that key. */
+  unusedKeyMark: string
   /** The cluster's Ed25519 key, mode 0600, on peers that have voted. */
   authority: string
   /** The key that succeeds `authority`, during a rotation. */
@@ -94,6 +96,7 @@ export function peerPaths(dir: string): PeerPaths {
     deviceDir: join(run, 'devices'),
     grantDir: join(run, 'disk-grants'),
     identity: join(dir, 'identity.key'),
+    unusedKeyMark: join(dir, 'identity.unused'),
     authority: join(dir, 'authority.key'),
     nextAuthority: join(dir, 'authority-next.key'),
     caCertificate: join(dir, 'ca.pem'),

@@ -22,9 +22,11 @@ const guestInterface = /^(docker|br-[0-9a-f]{12}$|podman|cni|kube-|virbr|lxcbr|l
  * Returns the identity with which this peer creates or joins a cluster.
  * @throws ShoalError `config_invalid` if the peer name is invalid.
  */
-export function selfOf(config: Config, hosts = () => ownHosts()): Self {
+export function selfOf(config: Config, hosts = () => ownHosts(), machine = hostname()): Self {
+  const peerName = peerNameOf(config['peer.name'], machine)
   return {
-    peerName: peerNameOf(config['peer.name'], hostname()),
+    peerName,
+    isUnnamed: config['peer.name'] === null && peerName === 'localhost',
     /**
      * The addresses of this peer. On a host without a network this is loopback, which suffices for
      * a local cluster.

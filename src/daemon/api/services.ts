@@ -97,6 +97,7 @@ import { LinkClaims } from '../../ublk/link-claims.ts'
 import { DeviceLinks } from '../../ublk/links.ts'
 import { DataProcess } from '../data-process/process.ts'
 import { diskListFault, listedDiskAt } from '../directory/disk-list.ts'
+import { keepKey } from '../directory/unused-key.ts'
 import type { Gossip } from '../gossip/port.ts'
 import { observePeers, readDiskReports, readObservations } from '../own-report.ts'
 import type { PeerState } from '../peer-state.ts'
@@ -457,6 +458,7 @@ function memberServices(init: ServicesInit) {
       id => peer.presenceOf(id),
       peer,
       () => observePeers(init),
+      () => keepKey(paths),
     ),
     stop: new ClusterStop(cluster, { selfId: () => peer.peerId, stopDaemon }),
     setSettings: (wanted: ClusterChanges) => setClusterSettings(cluster, wanted),

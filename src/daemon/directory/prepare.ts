@@ -12,6 +12,7 @@ import { dataConfig, writeDataConfig } from '../data-process/config.ts'
 import { hasSurvivedCrash } from './crash-evidence.ts'
 import { preserveNewerFiles } from './newer-files.ts'
 import { makeRoomForStart } from './system-disk.ts'
+import { discardUnusedKey } from './unused-key.ts'
 
 /** Creates the directories of a peer. @throws ShoalError `usage` if they are not writable. */
 export function makeDirectories(paths: PeerPaths): void {
@@ -44,6 +45,8 @@ export function makeDirectories(paths: PeerPaths): void {
 export async function prepareDataStart(config: Config, paths: PeerPaths, log: Log): Promise<void> {
   makeRoomForStart(paths)
   preserveNewerFiles(paths.dir, log)
+  // A peer that cannot write its directory keeps the key that it has.
+  await discardUnusedKey(paths).catch(err => log.warn({ err }, 'failed to renew the unused key'))
   const is_vouched_for = config['data.never_restored'] || (await hasSurvivedCrash(paths))
   const settings = dataConfig(config, paths, availableParallelism())
   await writeDataConfig(paths, { ...settings, is_vouched_for })

@@ -1,7 +1,7 @@
 // Peers and clients that are not members try to connect to a cluster. They must be rejected unless
 // they present a valid, unused join token.
 import { createHash } from 'node:crypto'
-import { chmodSync, copyFileSync, readFileSync, rmSync, statSync } from 'node:fs'
+import { chmodSync, copyFileSync, existsSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { connect } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import { suite } from 'uvu'
@@ -111,18 +111,27 @@ test('a reinstalled machine cannot join under the name of an existing peer', asy
   }
 })
 
-test('the error for a cloned key explains how to create a new one', async () => {
+test("a template's key is replaced, and the error for a used one explains how to do that", async () => {
   const clone = await demo.startNonMember('clone')
-  await stopPeer(clone)
-  const member = readDemo(other.dir)!.peers[0]!
-  copyFileSync(peerPaths(member.dir).identity, peerPaths(clone.dir).identity)
-  await startPeer(clone, hangGuardMs)
+  const { identity, unusedKeyMark } = peerPaths(clone.dir)
+  const membersKey = peerPaths(readDemo(other.dir)!.peers[0]!.dir).identity
+  const startWithMembersKey = async () => {
+    await stopPeer(clone)
+    copyFileSync(membersKey, identity)
+    await startPeer(clone, hangGuardMs)
+  }
+  await startWithMembersKey()
+  assert.not.equal(readFileSync(identity), readFileSync(membersKey))
+  // This is the directory of a machine that has tried to join, or of an earlier release.
+  rmSync(unusedKeyMark)
+  await startWithMembersKey()
   const { token } = await other.json<{ token: string }>('p1', 'cluster', 'token')
   assert.match(await refusal(clone, token), /with this peer's key.*clone.*empty its peer directory/)
   await stopPeer(clone)
   rmSync(clone.dir, { recursive: true })
   const renewed = await demo.startNonMember('clone')
   assert.is((await apiOf(renewed).call('cluster.join', { body: { token } })).peer, 'clone')
+  assert.not(existsSync(unusedKeyMark))
 })
 
 test('version reports a denied socket, and not a stopped daemon', async () => {

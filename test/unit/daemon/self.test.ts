@@ -5,6 +5,9 @@ import * as assert from 'uvu/assert'
 import { loadConfig } from '../../../src/common/config.ts'
 import { hostDefaults, resolveListenAddresses } from '../../../src/daemon/listen-addresses.ts'
 import { addressesOf, gossipListen, ownHosts, reachable, selfOf } from '../../../src/daemon/self.ts'
+import { noObservations } from '../../../src/data/presence.ts'
+import { Membership } from '../../../src/services/cluster/membership/membership.ts'
+import { failure } from '../../helpers/fixtures/api-fixture.ts'
 
 const self = suite('self')
 
@@ -34,6 +37,31 @@ self('a cluster can be created on a host without a network', () => {
   assert.match(selfOf(config, () => ['[fd00::2]']).addressWarning ?? '', 'to use IPv6')
   assert.is(selfOf(config, () => ['10.0.0.1']).addressWarning, undefined)
 })
+
+self(
+  'a machine without a host name does not join as localhost, unless that is configured',
+  async () => {
+    const joinAs = (name: string | undefined, machine: string) => {
+      const own = selfOf(loadConfig({ flags: { 'peer.name': name } }), () => ['10.0.0.1'], machine)
+      const cluster = { data: { request: async () => ({}) }, invalidate: () => undefined }
+      const local = { peerId: null, joined: () => undefined, left: () => undefined }
+      const seen = () => noObservations
+      const membership = new Membership(
+        cluster as never,
+        own,
+        () => 'up',
+        local,
+        seen,
+        async () => {},
+      )
+      return membership.join('token', { witness: false, client: false })
+    }
+    const refusal = await failure(joinAs(undefined, 'localhost.localdomain'), 'refused')
+    assert.match(refusal.next ?? '', 'set its host name, or peer.name')
+    assert.is((await joinAs('localhost', 'localhost')).warning, undefined)
+    assert.is((await joinAs(undefined, 'n1.example.org')).peer, 'n1')
+  },
+)
 
 self('the default address follows the IP families of the host', () => {
   const advertised = (...hosts: string[]) =>

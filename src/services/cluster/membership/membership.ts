@@ -28,6 +28,7 @@ const sharedMark = '.shared'
 /** How long a peer with such a token waits for its turn. */
 const turnMs = 60_000
 const turnRetryMsMax = 2_000
+const unnamedHarm = 'a peer keeps its name, and on any other machine that name means the wrong one'
 
 /** The name, addresses and failure domains with which the local peer registers. */
 export interface Self {
@@ -35,6 +36,8 @@ export interface Self {
   addresses: Address[]
   /** A warning for the operator, while `addresses` are a fallback that other hosts cannot use. */
   addressWarning?: string | undefined
+  /** Whether the name only stems from a machine that has been given no host name. */
+  isUnnamed?: boolean
   domains: { rack: string; zone: string }
 }
 
@@ -95,14 +98,18 @@ export class Membership {
   readonly #presenceOf: PresenceOf
   readonly #local: LocalMembership
   readonly #seen: () => Observations
+  readonly #keepKey: () => Promise<void>
 
+  /** `keepKey` makes this peer's key permanent, before a cluster records it. */
   constructor(
     cluster: ClusterPort,
     self: Self,
     presenceOf: PresenceOf,
     local: LocalMembership,
     seen: () => Observations,
+    keepKey: () => Promise<void>,
   ) {
+    this.#keepKey = keepKey
     this.#seen = seen
     this.#cluster = cluster
     this.#self = self
@@ -113,6 +120,7 @@ export class Membership {
   /** Creates a cluster with the local peer as its only member. */
   async init(name: string): Promise<JoinedView> {
     const { peerName: peer_name, addresses, domains } = this.#self
+    await this.#keepKey()
     const joined = await this.#cluster.data.request('cluster.init', {
       name: checkName('cluster', name),
       peer_name,
@@ -149,7 +157,13 @@ export class Membership {
   async join(token: string, role: { witness: boolean; client: boolean }): Promise<JoinedView> {
     if (role.witness && role.client)
       throw new ShoalError('bad_request', 'a peer cannot be both a witness and a client')
-    const { peerName: peer_name, addresses, domains } = this.#self
+    const { peerName: peer_name, addresses, domains, isUnnamed } = this.#self
+    if (isUnnamed && this.#local.peerId === null)
+      throw new ShoalError('refused', `this machine would join as ${peer_name}`, {
+        why: unnamedHarm,
+        next: 'set its host name, or peer.name in shoal.toml; then restart the daemon, and join with the same token',
+      })
+    await this.#keepKey()
     const [bare = '', rest] = token.trim().split(sharedMark)
     const request = { token: bare, ...role, peer_name, addresses, domains }
     const endMs = systemClock.monotonicMs() + (rest === undefined ? 0 : turnMs)
@@ -231,6 +245,7 @@ export class Membership {
    */
   async recoverFromDisks(wanted: RestoreRequest): Promise<RestoredCluster> {
     const { peerName: peer_name, addresses, domains } = this.#self
+    if (!wanted.dry_run) await this.#keepKey()
     const { peer_id, ...restored } = await this.#cluster.data.request(
       'cluster.recover_from_disks',
       { ...wanted, peer_name, addresses, domains },
@@ -266,7 +281,9 @@ export class Membership {
   #joined(joined: { cluster_id: string; peer_id: number }): JoinedView {
     this.#cluster.invalidate()
     this.#local.joined(joined.peer_id)
-    return { ...joined, peer: this.#self.peerName, warning: this.#self.addressWarning }
+    const { peerName: peer, addressWarning, isUnnamed } = this.#self
+    const nameWarning = `this machine has no host name, so the peer is named ${peer}; ${unnamedHarm}`
+    return { ...joined, peer, warning: addressWarning ?? (isUnnamed ? nameWarning : undefined) }
   }
 }
 
