@@ -443,6 +443,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'maintenance.md#remove-a-disk',
     'A drain has no eligible destination, or racks and zones are inconsistent.',
   ],
+  processor_starved: [
+    'warning',
+    'hardware.md#a-server-with-other-work',
+    "A peer's links or disks seem slow, because Shoal waits for a core there.",
+  ],
   project_full: [
     'warning',
     'projects.md#limits',

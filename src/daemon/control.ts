@@ -15,6 +15,7 @@ import type { Log } from '../common/log.ts'
 import type { Loops } from '../common/loop.ts'
 import type { MachineFinding } from '../common/machine-finding.ts'
 import { writePidFile } from '../common/os/process-identity.ts'
+import { readRunQueueTimes } from '../common/os/thread-times.ts'
 import type { PeerPaths } from '../common/paths.ts'
 import type { Random } from '../common/random.ts'
 import { programVersion } from '../common/version.ts'
@@ -53,6 +54,7 @@ import { startLocalLoop } from './local-loop.ts'
 import { MachineWatch } from './machine-watch.ts'
 import { ownFindings } from './own-findings.ts'
 import { PeerState } from './peer-state.ts'
+import { ProcessorWatch } from './processor-watch.ts'
 import { selfOf } from './self.ts'
 import { StoppedMounts } from './stopped-mounts.ts'
 
@@ -145,7 +147,8 @@ export class Control {
     })
     const cluster = new ClusterPort(link, { clock, random, admission })
     const notices: ChangeNotices = new ChangeNotices(loops, cluster, this.peer)
-    const watches = [new StoppedMounts(cluster), new ConnectionWatch(cluster, this.peer)]
+    const processor = new ProcessorWatch(clock, () => readRunQueueTimes(this.#init.process.pid))
+    const watches = [processor, new StoppedMounts(cluster), new ConnectionWatch(cluster, this.peer)]
     const machineFindings = (): MachineFinding[] =>
       [this.#machine, services.exports.sockets, ...watches].flatMap(one => one?.findings() ?? [])
     const services: Services = buildServices({

@@ -19,6 +19,7 @@ import { makeGossip } from './gossip/port.ts'
 import { hostDefaults, resolveListenAddresses } from './listen-addresses.ts'
 import { LogOutput } from './log-output.ts'
 import { startLogRotation } from './log-rotation.ts'
+import { unprotectChildren } from './oom-score.ts'
 import { gossipListen, ownHosts } from './self.ts'
 
 /**
@@ -50,6 +51,7 @@ export interface DaemonOptions {
  * @throws ShoalError if the configuration is invalid, the peer is too old or startup fails; see `Control.start`.
  */
 export async function runDaemon(options: DaemonOptions): Promise<void> {
+  unprotectChildren()
   const paths = peerPaths(options.dir)
   const hosts = ownHosts()
   const sources = {

@@ -36,6 +36,7 @@ control.after(() => rmSync(root, { recursive: true }))
 
 /** A data process that never starts. */
 const noData: DataRunner = {
+  pid: null,
   isAlive: () => false,
   start: () => undefined,
   lastLogLine: () => undefined,

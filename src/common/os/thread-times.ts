@@ -21,15 +21,38 @@ export interface ThreadLoad {
 
 /** Reads the times of each thread (Documentation/scheduler/sched-stats.rst). */
 export async function readThreads(pid: number | null): Promise<ThreadTimes[]> {
-  const ids = pid === null ? [] : await readdir(`/proc/${pid}/task`).catch(() => [])
-  const threads = ids.map(async id => {
-    const read = (name: string) =>
-      readFile(`/proc/${pid}/task/${id}/${name}`, 'utf8').catch(() => '')
+  const threads = (await threadsOf(pid)).map(async id => {
+    const read = (name: string) => readOf(pid, id, name)
     const [runNs = 0, waitNs = 0] = (await read('schedstat')).split(' ').map(Number)
     const name = (await read('comm')).trim()
     return { id: Number(id), name, run_us: runNs / 1000, wait_us: waitNs / 1000 }
   })
   return Promise.all(threads)
+}
+
+/** How often the threads of a process have waited for a core, and for how many microseconds in all. */
+export interface RunQueueTimes {
+  waits: number
+  waitUs: number
+}
+
+/** Sums the waits of the threads that a process has now. Without a process, both figures are 0. */
+export async function readRunQueueTimes(pid: number | null): Promise<RunQueueTimes> {
+  const total = { waits: 0, waitUs: 0 }
+  for (const id of await threadsOf(pid)) {
+    const [, waitNs = 0, waits = 0] = (await readOf(pid, id, 'schedstat')).split(' ').map(Number)
+    total.waits += waits
+    total.waitUs += waitNs / 1000
+  }
+  return total
+}
+
+async function threadsOf(pid: number | null): Promise<string[]> {
+  return pid === null ? [] : readdir(`/proc/${pid}/task`).catch(() => [])
+}
+
+function readOf(pid: number | null, thread: string, name: string): Promise<string> {
+  return readFile(`/proc/${pid}/task/${thread}/${name}`, 'utf8').catch(() => '')
 }
 
 /** Returns the load of each thread that is in both readings, which span at least `elapsedUs`. */

@@ -42,6 +42,8 @@ const firstStartMsMax = 30_000
 
 /** Starts and signals the data process. `DataProcess` implements it; tests use a fake. */
 export interface DataRunner {
+  /** Null while no data process runs. */
+  readonly pid: number | null
   isAlive(): boolean
   start(configPath: string): void
   /** Returns the last line of the data log, which may come from an earlier run, if there is one. */

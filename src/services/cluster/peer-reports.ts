@@ -80,6 +80,11 @@ export class PeerReports {
     return this.of(peer)?.findings?.some(one => one.code === 'system_disk_failed') ?? false
   }
 
+  /** Whether a peer reports that it has lacked processor time, which spoils its measurements. */
+  isStarved(peer: number): boolean {
+    return this.of(peer)?.findings?.some(one => one.code === 'processor_starved') ?? false
+  }
+
   /** Returns one value for each disk, except those for which `read` returns null. */
   byDisk<T>(read: (disk: DiskReport) => T | null): Map<number, T> {
     const values = new Map<number, T>()

@@ -5,11 +5,13 @@ interface Status {
   reasons: readonly { code: string; severity?: string }[]
 }
 
+const ofLoad = ['disk_slower_than_class', 'processor_starved']
+
 /**
- * Whether a status counts as healthy in a test. A slow-disk warning is ignored, because load on the
- * machine can cause one and it persists.
+ * Whether a status counts as healthy in a test. Warnings of a slow disk or a busy processor are
+ * ignored, because load on the machine can cause them and they persist.
  */
 export function isHealthy({ health, reasons }: Status): boolean {
   const problems = reasons.filter(reason => reason.severity !== 'ok')
-  return health === 'ok' || problems.every(reason => reason.code === 'disk_slower_than_class')
+  return health === 'ok' || problems.every(reason => ofLoad.includes(reason.code))
 }

@@ -163,7 +163,8 @@ export class TwoServers<S extends TestServer> {
         const { reasons } = await this.status(server)
         const found = reasons.filter(
           one =>
-            one.severity !== 'ok' && !['link_slow', 'disk_slower_than_class'].includes(one.code),
+            one.severity !== 'ok' &&
+            !['processor_starved', 'link_slow', 'disk_slower_than_class'].includes(one.code),
         )
         if (found.length > 0) throw new Error(found.map(one => one.message).join('; '))
       })

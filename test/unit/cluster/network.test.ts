@@ -10,7 +10,7 @@ import { readBody, writeBody } from '../../../src/gossip/records/body-codec.ts'
 import { ByteReader, ByteWriter } from '../../../src/gossip/records/bytes.ts'
 import type { DigestBody } from '../../../src/gossip/records/types.ts'
 import type { StatusView } from '../../../src/services/cluster/health/status.ts'
-import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { addDisk, makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { statusOf as plainStatusOf } from '../../helpers/fixtures/status-fixture.ts'
 
 const test = suite('network status')
@@ -47,6 +47,31 @@ const silent = { state: 'unknown', answered_ago_ms: null } as const
 const statesOf = (status: StatusView) => status.peers.map(peer => peer.state).join()
 const textOf = (status: StatusView) =>
   status.reasons.map(one => `${one.message}; ${one.next}`).join()
+
+test('a peer that lacks processor time is named instead of its links and its disks', () => {
+  const starved = { health: 'warn', code: 'processor_starved', message: 'm', next: 'n' } as const
+  const codesOf = (busy: number, path_faults: FaultyPath[], write_us = 100) => {
+    const peers = {
+      1: { path_faults },
+      [busy]: { findings: [starved], ...(busy === 1 && { path_faults }) },
+    }
+    const disks = {
+      1: { write_us: 100 },
+      2: { write_us },
+      3: { write_us: 100 },
+      4: { write_us: 100 },
+    }
+    return statusOf(state => addDisk(state, 1), { peers, disks }).reasons.map(one => one.code)
+  }
+  const slow = [faulty(1, 2, 'slow')]
+  assert.equal(codesOf(1, []), [], 'a busy peer that keeps up')
+  assert.equal(codesOf(1, slow), ['processor_starved'])
+  assert.equal(codesOf(2, slow), ['processor_starved'])
+  assert.equal(codesOf(3, slow), ['link_slow'])
+  assert.equal(codesOf(2, [faulty(1, 2, 'lossy')]), ['link_lossy'])
+  assert.equal(codesOf(2, [], 200_000), ['processor_starved'])
+  assert.equal(codesOf(3, [], 200_000), ['disk_slower_than_class'])
+})
 
 test('asks to repair the links of an excluded peer, and not to start it or to wait', () => {
   const status = statusOf(state => {

@@ -19,6 +19,7 @@ let sockets = 0
 
 /** Replaces process management by running a fake data process inside the test process. */
 class FakeRunner implements DataRunner {
+  readonly pid = null
   starts = 0
   signals: string[] = []
   data: PretendData | undefined

@@ -12,6 +12,7 @@ import { countReplicas } from '../../../state/holdings.ts'
 import type { DiskCapacity } from '../capacity/capacity-view.ts'
 import { nearlyFullRatio } from '../capacity/disk-space.ts'
 import { largestUsersText, makeRoomAdvice } from '../capacity/health.ts'
+import type { PeerReports } from '../peer-reports.ts'
 import { maxReplicasWithout } from '../placement-input.ts'
 import { policyState } from '../views.ts'
 
@@ -230,13 +231,13 @@ function describeClosedStore(state: ClusterState, disk: DiskRecord, storeState: 
 }
 
 /**
- * Reports disks whose write latency is far above that of their class. `writeUs` maps disk IDs to the
- * reported median write latency in microseconds.
+ * Returns the disks whose write latency is far above that of their class, each with a description.
+ * `writeUs` maps disk IDs to the reported median write latency in microseconds.
  */
-export function slowDiskFindings(
+export function slowDisksOf(
   state: ClusterState,
   writeUs: ReadonlyMap<number, number>,
-): Finding[] {
+): { disk: DiskRecord; message: string }[] {
   const byId = new Map(state.disks.map(disk => [disk.id, disk]))
   // The last reports of disks that are down are stale, and the others now carry their load.
   const away = downDisks(state)
@@ -247,15 +248,22 @@ export function slowDiskFindings(
       class: of,
       latencyUs: writeUs.get(id) ?? null,
     }))
-  return slowDisks(latencies).map(({ subject, message }) => {
-    const disk = byId.get(Number(subject))!
-    return {
-      health: 'warn' as const,
+  return slowDisks(latencies).map(({ subject, message }) => ({
+    disk: byId.get(Number(subject))!,
+    message,
+  }))
+}
+
+/** Reports the slow disks. A peer that lacks processor time notices late that a write has completed. */
+export function slowDiskFindings(state: ClusterState, reports: PeerReports): Finding[] {
+  return slowDisksOf(state, reports.writeLatencies())
+    .filter(({ disk }) => !reports.isStarved(disk.peer))
+    .map(({ disk, message }) => ({
+      health: 'warn',
       code: 'disk_slower_than_class',
       message: `disk ${disk.id} (${disk.path}) is slow: ${message}`,
       next: slowDiskAdvice(state, disk),
-    }
-  })
+    }))
 }
 
 /**

@@ -40,7 +40,7 @@ export const diskHealth: HealthSource = context => {
     ...downDiskFindings(state, nowMs),
     ...closedStoreFindings(state, storeStates, self),
     ...smartFindings(state, { disks: reports.smart(), nowMs }),
-    ...slowDiskFindings(state, reports.writeLatencies()),
+    ...slowDiskFindings(state, reports),
     ...overloadFindings(state, reports.queues()),
     ...diskFullFindings(state, fullness),
     ...reservationFindings(state, overcommitted),

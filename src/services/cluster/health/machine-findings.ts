@@ -2,18 +2,22 @@
 
 import type { Finding, Subject } from '../../../common/finding.ts'
 import type { ClusterState, PeerRecord } from '../../../data/state.ts'
+import { slowDisksOf } from '../disks/disk-findings.ts'
 import type { LocalContext } from '../health-source.ts'
+import type { PeerReports } from '../peer-reports.ts'
 
 /**
  * Returns the findings that the peers have reported about their machines, each with its peer's name
  * added. The last report of a peer that is down is obsolete, and ignored.
  */
 export function machineFindings({ state, reports, presenceOf }: LocalContext): Finding[] {
+  const seemsSlow = (peer: number) => hasSlowParts(state, reports, peer)
   const reporting = state.peers.filter(peer => presenceOf(peer.id) !== 'down')
   return reporting.flatMap(peer => {
     const { id, name } = peer
     const { findings = [], failures = [] } = reports.of(id) ?? {}
-    const named = findings.map(finding => ({
+    const shown = findings.filter(one => one.code !== 'processor_starved' || seemsSlow(id))
+    const named = shown.map(finding => ({
       ...finding,
       message: `on ${name}, ${finding.message}`,
       next: `on ${name}, ${finding.next}`,
@@ -26,6 +30,18 @@ export function machineFindings({ state, reports, presenceOf }: LocalContext): F
     }))
     return [...named, ...failing]
   })
+}
+
+/**
+ * Returns whether a link or a disk of `peer` is measured as slow. A lack of processor time is reported only
+ * then, instead of those parts, because a busy machine that keeps up is no problem.
+ */
+function hasSlowParts(state: ClusterState, reports: PeerReports, peer: number): boolean {
+  const hasSlowLink = [...reports.pathFaults()].some(([from, paths]) =>
+    paths.some(({ fault, to }) => fault === 'slow' && (from === peer || to === peer)),
+  )
+  const slow = slowDisksOf(state, reports.writeLatencies())
+  return hasSlowLink || slow.some(({ disk }) => disk.peer === peer)
 }
 
 /**

@@ -6,14 +6,22 @@ import type { Finding } from '../../../common/finding.ts'
 import { type FaultyPath, pathFaultKinds } from '../../../common/path-faults.ts'
 import { type ClusterState, peerName } from '../../../data/state.ts'
 import type { HealthSource } from '../health-source.ts'
-import type { PathFaults } from '../peer-reports.ts'
+import type { PathFaults, PeerReports } from '../peer-reports.ts'
 import { peersOutsideNetworks } from './networks.ts'
 
 /** The health check that reports faulty network ports and links. */
 export const networkHealth: HealthSource = ({ state, reports }) => [
-  ...linkFindings(state, reports.pathFaults()),
+  ...linkFindings(state, faultsOfNetwork(reports)),
   ...outsideNetworkFindings(state),
 ]
+
+/** Omits the slow paths with an end that lacks processor time, and so is late with its probes. */
+function faultsOfNetwork(reports: PeerReports): PathFaults {
+  const isExplained = (from: number, { fault, to }: FaultyPath) =>
+    fault === 'slow' && (reports.isStarved(from) || reports.isStarved(to))
+  const all = [...reports.pathFaults()]
+  return new Map(all.map(([from, paths]) => [from, paths.filter(one => !isExplained(from, one))]))
+}
 
 /** One address of one peer. */
 interface Port {
