@@ -15,7 +15,7 @@ import type { Exports } from '../services/volume/exports.ts'
 import { fence } from '../services/volume/sharing.ts'
 import { readerRelease, readersOf } from '../state/exports/readers.ts'
 import { refuseSecondUser } from '../state/exports/workloads.ts'
-import { findSnapshot, findVolume } from '../state/lookups.ts'
+import { findSnapshot, findVolume, volumeWithId } from '../state/lookups.ts'
 import type { Devices } from '../ublk/devices.ts'
 import { endpoint, fillPath } from './endpoints.ts'
 
@@ -149,15 +149,15 @@ export class Releases {
     for (const one of (await this.#cluster.state()).exports)
       if (one.volume === volume.id && one.peer === self) await exports.delete(one.id, force)
     // An export whose creation was interrupted leaves an attachment that serves nothing.
-    const left = attachedOn(await this.#cluster.state(), self).find(one => one.id === volume.id)
-    const { peer, generation } = (left && attachmentOn(left, self)) ?? {}
-    if (peer !== undefined && generation === own?.generation)
-      await this.#cluster.change({
-        type: 'detach',
-        volume: volume.id,
-        peer,
-        generation: generation!,
-      })
+    if (!own) return
+    const { peer, generation } = own
+    const isLeft = (state: ClusterState) => {
+      const now = volumeWithId(state, volume.id) ?? state.readers.find(one => one.id === volume.id)
+      return now && attachmentOn(now, peer)?.generation === generation
+    }
+    const detach = { type: 'detach', volume: volume.id, peer, generation } as const
+    if (isLeft(await this.#cluster.state()))
+      await this.#cluster.change(state => (isLeft(state) ? detach : []))
   }
 
   async #forward(

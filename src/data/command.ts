@@ -9,7 +9,9 @@ export type * from './generated/command.ts'
 export type CommandOf<T extends Command['type']> = Extract<Command, { type: T }>
 
 /** A command that names the version which it expects, so that the cluster rejects it on any other. */
-export type ExpectingCommand = Extract<Command, { expected: unknown }>
+export type ExpectingCommand =
+  | Extract<Command, { expected: unknown } | { items: { expected: unknown }[] }>
+  | (CommandOf<'change_mirror'> & { change: { revision: number } })
 
 /** The fields of an entry in the event log. */
 export type NewEvent = Omit<CommandOf<'record_event'>, 'type'>

@@ -201,7 +201,11 @@ export class DiskAdditions {
     })
     const label = wanted.log === undefined ? undefined : await logLabelAt(wanted.log)
     if (label !== undefined)
-      await this.#cluster.change({ type: 'set_disk_labels', disk: added.disk_id, labels: [label] })
+      await this.#cluster.change(({ disks }) => {
+        const known = disks.find(disk => disk.id === added.disk_id)?.labels ?? []
+        const labels = [...new Set([...known, label])].sort()
+        return { type: 'set_disk_labels', disk: added.disk_id, labels }
+      })
     this.#cluster.invalidate()
     // The disk has been added, and the peer's next check repeats this.
     await this.#init.drives.label().catch(() => undefined)

@@ -1,6 +1,7 @@
 // Finds out which of this peer's disks are on one drive, and records that in their labels
 // (src/common/drive-labels.ts). `Disks` does so for a new disk, and a loop for those that existed
 // or have moved. It also names the drives that hold log devices (src/common/log-labels.ts).
+
 import { readFile } from 'node:fs/promises'
 import { basename } from 'node:path'
 import {
@@ -13,7 +14,7 @@ import { isLogLabel, logLabelOf } from '../common/log-labels.ts'
 import { type Layer, layersOf } from '../common/os/device-stack.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { Command } from '../data/command.ts'
-import type { DiskRecord } from '../data/state.ts'
+import type { ClusterState, DiskRecord } from '../data/state.ts'
 import { growthOf } from './divided-drive.ts'
 
 /** How often a peer checks the labels of its disks, and the sizes of its divided drives. */
@@ -106,6 +107,12 @@ export function planLogLabels(
   })
 }
 
+/** Returns all disks of the peer that has those in `devices`. */
+function ownDisks({ disks }: ClusterState, devices: ReadonlyMap<number, unknown>): DiskRecord[] {
+  const peer = disks.find(disk => devices.has(disk.id))?.peer
+  return disks.filter(disk => disk.peer === peer)
+}
+
 /** Finds out which of the local disks share a physical drive, and labels them accordingly. */
 export class Drives {
   /** The size in bytes to which each disk on an enlarged, divided drive can grow, by disk ID. */
@@ -121,11 +128,14 @@ export class Drives {
     const devices = await this.#devices()
     if (devices.size === 0) return
     const state = await this.#cluster.state()
-    const peer = state.disks.find(disk => devices.has(disk.id))?.peer
     if (!state.reachable) return
-    const own = state.disks.filter(disk => disk.peer === peer)
-    await this.#cluster.change(planDriveLabels(own, devices))
-    if (own.some(disk => disk.labels.some(isLogLabel))) await this.#labelBesideLogs(devices)
+    await this.#relabel(now => planDriveLabels(ownDisks(now, devices), devices))
+    const hasLogs = ownDisks(state, devices).some(disk => disk.labels.some(isLogLabel))
+    if (hasLogs) await this.#labelBesideLogs(devices)
+  }
+
+  async #relabel(plan: (state: ClusterState) => Command[]): Promise<void> {
+    if (plan(await this.#cluster.state()).length > 0) await this.#cluster.change(plan)
   }
 
   async #labelBesideLogs(devices: ReadonlyMap<number, readonly string[]>): Promise<void> {
@@ -135,14 +145,7 @@ export class Drives {
       const isOnDrive = devices.get(disk_id)?.every(device => !device.startsWith('file '))
       if (isOnDrive) beneath.set(disk_id, await logLabelAt(path))
     }
-    const { disks } = await this.#cluster.state(0)
-    const peer = disks.find(disk => devices.has(disk.id))?.peer
-    await this.#cluster.change(
-      planLogLabels(
-        disks.filter(disk => disk.peer === peer),
-        beneath,
-      ),
-    )
+    await this.#relabel(now => planLogLabels(ownDisks(now, devices), beneath))
   }
 
   /** Updates `grownSizes`. The data process sees only a partition, and not the drive around it. */

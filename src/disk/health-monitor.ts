@@ -1,12 +1,13 @@
 // Polls the SMART data of this peer's disks, and drains a disk whose drive predicts its own failure.
 // It owns the latest readings, which `disk show`, `status`, the metrics and gossip report.
+
 import type { Clock } from '../common/clock.ts'
 import type { DiskHealth } from '../common/disk-health.ts'
 import type { Log } from '../common/log.ts'
 import type { Loops } from '../common/loop.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { LocalDisk } from '../data/protocol.ts'
-import { peerName } from '../data/state.ts'
+import { type ClusterState, peerName } from '../data/state.ts'
 import type { DriveIdentity } from './drive-identity.ts'
 import { ErrorTrend } from './error-trend.ts'
 import type { SmartReading } from './smartctl.ts'
@@ -114,9 +115,15 @@ export class DiskHealthMonitor {
     const { cluster, identify } = this.#init
     const found = await identify(path)
     if (!found) return
-    const known = (await cluster.state()).drives.find(one => one.disk === disk)
-    if (known?.model === found.model && known.serial === found.serial) return
-    await cluster.change({ type: 'set_drive', drive: { disk, ...found } })
+    const isNew = ({ disks, drives }: ClusterState) => {
+      const known = drives.find(one => one.disk === disk)
+      const isKnown = known?.model === found.model && known.serial === found.serial
+      return !isKnown && disks.some(one => one.id === disk)
+    }
+    if (!isNew(await cluster.state())) return
+    await cluster.change(state =>
+      isNew(state) ? { type: 'set_drive', drive: { disk, ...found } } : [],
+    )
   }
 
   /**
@@ -135,13 +142,20 @@ export class DiskHealthMonitor {
     const what = `disk ${id} (${disk.path}) on ${peerName(state, disk.peer)}`
     const message = `the drive of ${what} reports that it is failing${drains ? '; the disk is being drained' : ''}`
     log.warn({ disk: id }, message)
-    await cluster.recordEvent({
+    const event = {
       severity: 'warn',
       code: 'disk_failing',
       message,
       subject: `disk ${id}`,
-    })
-    await cluster.change({ type: 'mark_disk_failing', disk: id })
+    } as const
+    await cluster.change(({ disks }) =>
+      disks.some(one => one.id === id)
+        ? [
+            { type: 'record_event', ...event },
+            { type: 'mark_disk_failing', disk: id },
+          ]
+        : [],
+    )
     return true
   }
 }

@@ -1,8 +1,10 @@
 // A label records whether the file systems on a snapshot's volume were frozen while it was taken. That is
 // certain only after the thaw, so the snapshot begins as `unconfirmed`, which its backup waits for.
+
 import { sleep } from '../common/clock.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
-import type { SnapshotRecord } from '../data/state.ts'
+import type { SnapshotRecord, VolumeRecord } from '../data/state.ts'
+import { volumeWithId } from './lookups.ts'
 
 /** The label that records the consistency of a snapshot: `frozen` or `unconfirmed`. */
 export const consistencyLabel = 'shoal.consistency'
@@ -41,12 +43,19 @@ export class Consistency {
     const [{ status }] = await Promise.allSettled([frozen])
     const changes = { [consistencyLabel]: status === 'fulfilled' ? 'frozen' : null }
     const identities = new Set(snapshots.map(one => one.identity))
-    const commands = (await this.#cluster.state()).volumes.flatMap(({ id: volume, tree }) =>
-      tree.snapshots
-        .filter(one => one.state === 'sealed' && identities.has(one.identity))
-        .map(({ id: snapshot }) => ({ type: 'set_labels', volume, snapshot, changes }) as const),
+    const taken = ({ tree }: VolumeRecord) =>
+      tree.snapshots.filter(one => one.state === 'sealed' && identities.has(one.identity))
+    const volumes = (await this.#cluster.state()).volumes.filter(one => taken(one).length > 0)
+    if (volumes.length === 0) return
+    await this.#cluster.change(state =>
+      volumes
+        .flatMap(({ id }) => volumeWithId(state, id) ?? [])
+        .flatMap(volume =>
+          taken(volume).map(
+            ({ id }) => ({ type: 'set_labels', volume: volume.id, snapshot: id, changes }) as const,
+          ),
+        ),
     )
-    if (commands.length > 0) await this.#cluster.change(commands)
   }
 
   /**

@@ -19,9 +19,14 @@ export function refuseIfFinished(state: ClusterState, before: VolumeRecord): voi
   const after = state.volumes.find(volume => volume.id === before.id)
   const hasNewLineage = before.conversion?.phase === 'copying' && after?.lineage === before.lineage
   if (!hasNewLineage || after.conversion) return
-  throw new ShoalError('refused', `the change of ${before.name} was not cancelled`, {
+  throw finishedError(before.name)
+}
+
+/** Returns the error for a cancellation that comes too late for the volume `name`. */
+export function finishedError(name: string): ShoalError {
+  return new ShoalError('refused', `the change of ${name} was not cancelled`, {
     why: 'it had just finished',
-    next: `to undo it, start another change: shoal volume set ${before.name}`,
+    next: `to undo it, start another change: shoal volume set ${name}`,
   })
 }
 

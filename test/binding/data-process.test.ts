@@ -212,7 +212,7 @@ data('a state that is updated by deltas equals the whole state', async () => {
     await client.request('cluster.init', initParams)
     const cluster = new ClusterPort(client, { clock: systemClock, random: systemRandom })
     for (const command of changingCommands()) {
-      await cluster.change(command(await cluster.state(0)) as Command)
+      await cluster.change(state => command(state) as Command)
       // The data process may commit a command of its own between the two reads.
       const pair = await poll(hangGuardMs, 20, async () => {
         const merged = await cluster.state(0)

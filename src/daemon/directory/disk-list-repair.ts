@@ -66,10 +66,14 @@ export class DiskListRepair {
     const { cluster } = this.#init
     const local = await cluster.data.request('disk.list', {})
     const served = new Set(local.map(disk => disk.disk_id))
-    for (const disk of own) {
-      if (disk.state !== 'in' || served.has(disk.id)) continue
-      await cluster.change(setDisk(disk.id, { state: 'down' }))
-    }
+    const unserved = own.filter(disk => disk.state === 'in' && !served.has(disk.id))
+    const closed = new Set(unserved.map(disk => disk.id))
+    if (closed.size === 0) return
+    await cluster.change(({ disks }) =>
+      disks
+        .filter(disk => closed.has(disk.id) && disk.state === 'in')
+        .map(disk => setDisk(disk.id, { state: 'down' })),
+    )
   }
 
   async #report(self: number, code: string, what: string): Promise<void> {

@@ -6,6 +6,7 @@ import type { Loops } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, RecycledVolume } from '../../data/state.ts'
 import type { History } from '../../services/cluster/history.ts'
+import { volumeWithId } from '../../state/lookups.ts'
 import { recycledVolumes } from '../../state/volume-subsets.ts'
 
 /**
@@ -54,13 +55,17 @@ export class BinExpiry {
     for (const volume of bin.toSorted((a, b) => a.recycled.expires_ms - b.recycled.expires_ms)) {
       const waitMs = volume.recycled.expires_ms - nowMs
       if (waitMs > 0) return waitMs
-      await this.#expire(volume)
+      await this.#expire(volume, nowMs)
     }
     return Infinity
   }
 
-  async #expire({ id, name }: RecycledVolume): Promise<void> {
-    await this.#cluster.change({ type: 'expire_volume', volume: id })
+  async #expire({ id, name }: RecycledVolume, nowMs: number): Promise<void> {
+    const applied = await this.#cluster.change(state => {
+      const isDue = (volumeWithId(state, id)?.recycled?.expires_ms ?? Infinity) <= nowMs
+      return isDue ? { type: 'expire_volume', volume: id } : []
+    })
+    if (!applied) return
     this.#log.info({ volume: name }, 'purged a deleted volume whose retention has ended')
     const expiry = { actor: 'cluster', origin: '', operation: 'volume.expire' }
     const input = JSON.stringify({ name })

@@ -70,7 +70,7 @@ export class LocalMaintenance {
     // replaced once it is.
     if (!addresses.some(one => one.role === 'data')) return
     if (!own || isSame(own.addresses, addresses)) return
-    await this.#cluster.change(updatePeer(own.id, { addresses: [...addresses] }))
+    await this.#cluster.change(() => updatePeer(own.id, { addresses: [...addresses] }))
     this.#log.info({ addresses }, 'registered the new addresses of this peer')
   }
 

@@ -228,7 +228,9 @@ export class ReconcileLoop {
   /** Proposes one command, and returns whether it changed anything. */
   async #propose(command: Command): Promise<boolean> {
     try {
-      const results = pgResults(await this.#cluster.change(command))
+      // The plan rests on what the cluster observes, which no transaction guards. Its commands name the
+      // epochs that they expect, and the next pass corrects the others.
+      const results = pgResults((await this.#cluster.change(() => command))!)
       const refused = results.filter(one => one.result === 'refused').length
       this.#init.log.info({ command: command.type, groups: results.length, refused }, 'proposed')
       return refused === 0 || refused < results.length

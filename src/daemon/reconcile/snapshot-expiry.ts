@@ -1,16 +1,16 @@
 // Deletes expired snapshots and aborts abandoned ones, on the leader. `planHousekeeping` decides, and this
 // loop proposes the commands. It is separate from `ReconcileLoop`, so that neither a long placement plan nor
 // many snapshots delay the other's work.
+
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
 import type { Loops } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import type { ClusterState } from '../../data/state.ts'
-import {
-  type Housekeeping,
-  planHousekeeping,
-} from '../../services/volume/snapshots/housekeeping.ts'
+import type { ClusterState, VolumeRecord } from '../../data/state.ts'
+import { abortIfPending } from '../../services/volume/snapshots/cut.ts'
+import { planHousekeeping } from '../../services/volume/snapshots/housekeeping.ts'
+import { volumeWithId } from '../../state/lookups.ts'
 
 const passGapMsMin = 500
 /**
@@ -54,19 +54,25 @@ export class SnapshotExpiry {
     if (steps !== state.clock.steps) return 0
     const startedMs = this.#clock.monotonicMs()
     const plan = planHousekeeping(state, nowMs)
-    for (const group of plan.abort) await this.#cluster.change({ type: 'abort_snapshots', group })
-    for (const one of plan.expire.slice(0, volumesPerPassMax)) await this.#expire(one)
+    for (const group of plan.abort) await this.#cluster.change(abortIfPending(group))
+    for (const one of plan.expire.slice(0, volumesPerPassMax)) await this.#expire(one.volume, nowMs)
     return plan.nextMs - nowMs - (this.#clock.monotonicMs() - startedMs)
   }
 
-  async #expire({ volume, snapshots: ids }: Housekeeping['expire'][number]): Promise<void> {
-    const snapshots = ids.map((id): [number, number] => [volume.id, id])
+  async #expire({ id, name }: VolumeRecord, nowMs: number): Promise<void> {
     try {
-      await this.#cluster.change({ type: 'delete_snapshots', snapshots })
-      this.#log.info({ volume: volume.name, snapshots: ids }, 'deleted expired snapshots')
+      const ids = await this.#cluster.change(state => {
+        const volume = volumeWithId(state, id)
+        const due = (volume && planHousekeeping(state, nowMs, [volume]).expire[0]?.snapshots) ?? []
+        const snapshots = due.map((snapshot): [number, number] => [id, snapshot])
+        const writes = due.length > 0 ? ({ type: 'delete_snapshots', snapshots } as const) : []
+        return { writes, reply: () => due }
+      })
+      if (ids.length > 0)
+        this.#log.info({ volume: name, snapshots: ids }, 'deleted expired snapshots')
     } catch (thrown) {
       if (!isRejection(thrown)) throw thrown
-      this.#log.info({ volume: volume.name, why: thrown.message }, 'expiry was rejected')
+      this.#log.info({ volume: name, why: thrown.message }, 'expiry was rejected')
     }
   }
 }

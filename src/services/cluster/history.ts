@@ -114,7 +114,7 @@ export class History {
    */
   async begin(request: AuditedRequest): Promise<void> {
     const requests = [this.#reportOf(request, 'started', '')]
-    await this.#cluster.change({ type: 'record_requests', requests })
+    await this.#cluster.change(() => ({ type: 'record_requests', requests }))
   }
 
   /** Reports the outcome of a request in the background, as soon as the cluster has a quorum. */

@@ -7,6 +7,7 @@ import { poll } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
 import { mutant } from '../../common/mutants.ts'
+import type { Command } from '../../data/command.ts'
 import type { ServedDevice } from '../../data/protocol.ts'
 import { attachmentOn, type ClusterState, type ServiceReport } from '../../data/state.ts'
 import {
@@ -17,7 +18,7 @@ import {
   type Service,
 } from '../../state/exports/services.ts'
 import { sharesOf } from '../../state/exports/shares.ts'
-import { isShare } from '../../state/exports/workloads.ts'
+import { currentWorkload, isShare } from '../../state/exports/workloads.ts'
 import { volumeWithId } from '../../state/lookups.ts'
 import { reservedVolumes } from '../../state/sites.ts'
 import { isApplied, reportCommand } from './changes.ts'
@@ -275,12 +276,18 @@ export class ServiceAgent {
       const service = recordOf(state, local)
       if (!report || !service) return
       if (isDeepStrictEqual(reportOf(service, report.peer), report)) {
-        if (isShare(service)) await this.#hashes.share(state, service)
-      } else await isApplied(cluster.change(reportCommand(state, service, report)))
+        if (isShare(service)) await this.#hashes.share(service)
+      } else await isApplied(cluster.change(now => reportWrites(now, service, report)))
     }
     await Promise.all([...this.#entries.values()].map(send))
     return this.#entries.size > 0
   }
+}
+
+/** The cluster checks the report of an NVMe export itself, so that it conflicts with no other report. */
+function reportWrites(state: ClusterState, known: Service, report: ServiceReport): Command[] {
+  const service = isWorkload(known) ? currentWorkload(state, known) : known
+  return service ? [reportCommand(state, service, report)] : []
 }
 
 function recordOf(state: ClusterState, { identity }: LocalService): Service | undefined {

@@ -7,7 +7,7 @@ import type { PeerSession } from '../../data/protocol.ts'
 import { SessionFilter } from '../../data/sessions.ts'
 import { allServices, type Service } from '../../state/exports/services.ts'
 import { isApplied } from './changes.ts'
-import { planFailover } from './plan.ts'
+import { confirmStep, planFailover } from './plan.ts'
 
 /**
  * How long a peer must be without a session before that counts. Every peer briefly has none after
@@ -56,7 +56,7 @@ export class Coordinator {
     const askedMs = clock.monotonicMs()
     const status = await cluster.data.request('status.get', {})
     const sessions = this.#sessionFilter.apply(status.sessions ?? [], askedMs, clock.monotonicMs())
-    const commands = planFailover({
+    const steps = planFailover({
       state,
       nowMs: await cluster.nowMs(),
       holdMs,
@@ -65,10 +65,12 @@ export class Coordinator {
       silent: new Set(state.peers.map(one => one.id).filter(isSilent)),
       agesMs: this.#ages(services),
     })
-    for (const command of commands) {
-      if (!(await isApplied(cluster.change(command)))) break
-      const isDocument = command.type === 'write_documents'
-      log.info({ command: isDocument ? command.writes[0]!.key : command }, 'proposed')
+    for (const step of steps) {
+      if (!(await isApplied(cluster.change(now => confirmStep(now, step))))) break
+      for (const command of step.commands) {
+        const isDocument = command.type === 'write_documents'
+        log.info({ command: isDocument ? command.writes[0]!.key : command }, 'proposed')
+      }
     }
     return true
   }

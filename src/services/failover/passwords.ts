@@ -1,13 +1,14 @@
 // The passwords of SMB users. The cluster state has their NT hashes, sealed once for each candidate
 // (docs/internals/failover.md, rule S4).
+
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, ServiceReport, ShareUser } from '../../data/state.ts'
 import type { Service } from '../../state/exports/services.ts'
 import { type Share, sharesOf } from '../../state/exports/shares.ts'
-import { isShare } from '../../state/exports/workloads.ts'
+import { currentWorkload, isShare } from '../../state/exports/workloads.ts'
 import { findVolume } from '../../state/lookups.ts'
-import { isApplied, updateCommand } from './changes.ts'
+import { updateCommand } from './changes.ts'
 
 /** The word order, the shifts and the constant of each round of MD4 (RFC 1320, section 3.4). */
 const rounds = [
@@ -115,15 +116,21 @@ export class HashStore {
   }
 
   /** Gives new candidates their copies. @throws ShoalError if the command is not committed. */
-  async share(state: ClusterState, service: Share): Promise<void> {
-    const { reports } = service
-    const hashes = this.hashesOf(service)
-    const lacksCopy = ({ name, copies }: ShareUser) =>
+  async share(known: Share): Promise<void> {
+    const hashes = this.hashesOf(known)
+    const lacksCopy = ({ reports }: Share, { name, copies }: ShareUser) =>
       hashes.has(name) && reports.some(({ peer }) => !copies.some(one => one.peer === peer))
-    if (!usersOf(service).some(lacksCopy)) return
-    const complete = (user: ShareUser) =>
-      lacksCopy(user) ? withAllCopies(this.#cluster, service, user, hashes.get(user.name)!) : user
-    const users = await Promise.all(usersOf(service).map(complete))
-    await isApplied(this.#cluster.change(updateCommand(state, service, withUsers(service, users))))
+    if (!usersOf(known).some(user => lacksCopy(known, user))) return
+    await this.#cluster.change(async state => {
+      const service = currentWorkload(state, known)
+      // The hashes belong to the passwords of this revision.
+      if (service?.revision !== known.revision) return []
+      const complete = (user: ShareUser) =>
+        lacksCopy(service, user)
+          ? withAllCopies(this.#cluster, service, user, hashes.get(user.name)!)
+          : user
+      const users = await Promise.all(usersOf(service).map(complete))
+      return updateCommand(state, service, withUsers(service, users))
+    })
   }
 }

@@ -1,5 +1,6 @@
 // Decides which peer owns each floating service (docs/internals/failover.md, rules F1 and F2). It is
 // a pure function of the cluster state and of what the leader observes; `Coordinator` calls it.
+
 import { invariant } from '../../common/invariant.ts'
 import { mutant } from '../../common/mutants.ts'
 import type { Command } from '../../data/command.ts'
@@ -13,12 +14,14 @@ import {
   isUnsupervised,
   isWorkload,
   kindOf,
+  nvmeExportsOf,
   reportOf,
   type Service,
   serviceTitle,
   volumesOf,
 } from '../../state/exports/services.ts'
 import type { Workload } from '../../state/exports/workloads.ts'
+import { currentWorkload } from '../../state/exports/workloads.ts'
 import { volumeWithId } from '../../state/lookups.ts'
 import { reservedVolumes } from '../../state/sites.ts'
 import { assignCommand, superviseCommand } from './changes.ts'
@@ -84,12 +87,18 @@ function assignmentAgeMs({ nowMs, agesMs }: FailoverInput, service: Service): nu
   return isWorkload(service) ? (agesMs?.get(service.identity) ?? 0) : nowMs - service.assigned_ms
 }
 
-/** Returns the commands to propose. An event describes the command before it. */
-export function planFailover(input: FailoverInput): Command[] {
+/** The commands that change one service, which are committed together. */
+export interface FailoverStep {
+  service: Service
+  commands: Command[]
+}
+
+/** Returns the steps that are due. */
+export function planFailover(input: FailoverInput): FailoverStep[] {
   const loads = new Map<number | null, number>()
   const count = (peer: number | null) => loads.set(peer, (loads.get(peer) ?? 0) + 1)
   for (const service of allServices(input.state)) count(service.owner)
-  return allServices(input.state).flatMap(service => {
+  const commandsFor = (service: Service) => {
     if (isWorkload(service) && hasExpired(service, input.nowMs))
       return [superviseCommand(input.state, service)]
     const fault = service.owner === null ? null : ownerFault(input, service, service.owner)
@@ -100,7 +109,20 @@ export function planFailover(input: FailoverInput): Command[] {
     invariant(service.settings.is_enabled, 'a disabled service gets no new owner')
     count(successor)
     return assign(input.state, service, successor, fault)
-  })
+  }
+  return allServices(input.state)
+    .map(service => ({ service, commands: commandsFor(service) }))
+    .filter(step => step.commands.length > 0)
+}
+
+/** Returns the commands of a step, or none if its service has changed since it was planned. */
+export function confirmStep(state: ClusterState, { service, commands }: FailoverStep): Command[] {
+  // This names the epoch that it expects. Reading the table would conflict with the report of any export.
+  if (commands[0]!.type === 'assign_service') return commands
+  const current = isWorkload(service)
+    ? currentWorkload(state, service)
+    : nvmeExportsOf(state).find(one => one.id === service.id)
+  return current?.epoch === service.epoch && current.revision === service.revision ? commands : []
 }
 
 function hasExpired({ settings }: Workload, nowMs: number): boolean {

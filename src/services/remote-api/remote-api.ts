@@ -17,6 +17,7 @@ import { loadTextFile } from '../../common/os/bounded-input.ts'
 import { replaceFile } from '../../common/os/replace-file.ts'
 import type { PeerPaths } from '../../common/paths.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { Command } from '../../data/command.ts'
 import type { CertificateRequest, ClusterState } from '../../data/state.ts'
 import { loadIdentity } from '../../gossip/membership/identity.ts'
 import { trustedCas } from '../../state/authority.ts'
@@ -123,8 +124,9 @@ export class RemoteApi {
     await this.#register(state, self)
     if (state.is_leader) {
       const time = certificateTime(await cluster.time(), systemClock.nowMs())
+      // A rotation may have replaced the authority that has signed it.
       for (const command of await issueCertificates(state, paths, time))
-        await cluster.change(command)
+        await cluster.change(now => (now.authority_key === state.authority_key ? command : []))
     }
     await this.#recordOwnEnd(state, self)
     return (this.#isServing() || listen === null) && this.#fault === null
@@ -133,15 +135,19 @@ export class RemoteApi {
   async #register(state: ClusterState, peer: number): Promise<void> {
     const { cluster, listen, names } = this.#init
     const { addresses, hosts } = names()
-    // The data process presents the same certificate to the clients of NBD exports.
-    const covered = { addresses, hosts: [...new Set([...hosts, ...exportHosts(state, peer)])] }
-    const request =
-      listen === null ? null : { ...covered, public_key: (await this.#loadKey()).publicKey }
     // Without an address the network is not up yet, and the registered request may still be right.
-    if (request?.addresses.length === 0 && this.#isServing()) return
-    const registered = state.api_endpoints.find(one => one.peer === peer)?.request ?? null
-    if (!isDeepStrictEqual(request, registered))
-      await cluster.change({ type: 'set_api_endpoint', peer, request })
+    if (listen !== null && addresses.length === 0 && this.#isServing()) return
+    const public_key = listen === null ? null : (await this.#loadKey()).publicKey
+    const decide = (now: ClusterState): Command[] => {
+      // The data process presents the same certificate to the clients of NBD exports.
+      const covered = { addresses, hosts: [...new Set([...hosts, ...exportHosts(now, peer)])] }
+      const request = public_key === null ? null : { ...covered, public_key }
+      const registered = now.api_endpoints.find(one => one.peer === peer)?.request ?? null
+      return isDeepStrictEqual(request, registered)
+        ? []
+        : [{ type: 'set_api_endpoint', peer, request }]
+    }
+    if (decide(state).length > 0) await cluster.change(decide)
   }
 
   /**

@@ -7,7 +7,7 @@ import { systemClock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { systemRandom } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import type { Resealed } from '../../data/command.ts'
+import type { Command, Resealed } from '../../data/command.ts'
 import { type ClusterState, type NextAuthorityRecord, peerName } from '../../data/state.ts'
 import { authorityOf, canSwitchTo, votersWithout } from '../../state/authority.ts'
 import { type AuthorityPaths, loadAuthoritySeed } from './authority-key.ts'
@@ -77,7 +77,11 @@ export class AuthorityRotation {
    *   this peer or half of the voters lack a key.
    */
   async finish(): Promise<AuthorityView> {
-    const state = await this.#cluster.state()
+    await this.#cluster.change(state => this.#switchCommand(state)).catch(explainRejection)
+    return this.show()
+  }
+
+  async #switchCommand(state: ClusterState): Promise<Command> {
     const next = requireNext(state)
     const seed = await loadAuthoritySeed(this.#paths, next.key)
     if (!seed || !canSwitchTo(state, next)) {
@@ -90,10 +94,7 @@ export class AuthorityRotation {
     const resealed = await this.#reseal(state, seed)
     const time = certificateTime(await this.#cluster.time(), systemClock.nowMs())
     const endpoints = await signEndpoints(state, { seed, ca: next.ca }, state.api_endpoints, time)
-    await this.#cluster
-      .change({ type: 'switch_authority', key: next.key, resealed, endpoints })
-      .catch(explainRejection)
-    return this.show()
+    return { type: 'switch_authority', key: next.key, resealed, endpoints }
   }
 
   /**
@@ -101,8 +102,10 @@ export class AuthorityRotation {
    * @throws ShoalError `conflict` without a rotation.
    */
   async cancel(): Promise<AuthorityView> {
-    const { key } = requireNext(await this.#cluster.state())
-    await this.#cluster.change({ type: 'withdraw_authority', key }).catch(explainRejection)
+    await this.#cluster.change(state => ({
+      type: 'withdraw_authority',
+      key: requireNext(state).key,
+    }))
     return this.show()
   }
 }

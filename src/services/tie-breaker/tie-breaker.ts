@@ -89,7 +89,7 @@ export class TieBreaker {
   async #commit(breaker: TieBreakerRecord | null): Promise<void> {
     const { cluster } = this.#context
     const expected = (await cluster.state(0)).tie_break?.generation.number ?? 0
-    await cluster.change({ type: 'set_tie_breaker', breaker, expected })
+    await cluster.compareAndSet({ type: 'set_tie_breaker', breaker, expected })
   }
 
   /**
@@ -284,7 +284,7 @@ export class TieBreaker {
     const dueMs = clock.monotonicMs() + (error !== null || isSpent ? recheckMs : checkIntervalMs)
     this.#lastCheck = { subject, error, dueMs }
     if (isSpent && state.reachable && (await this.#isStillOpen(number)))
-      await cluster.change({ type: 'set_tie_breaker', breaker: storage, expected: number })
+      await cluster.compareAndSet({ type: 'set_tie_breaker', breaker: storage, expected: number })
   }
 
   /**

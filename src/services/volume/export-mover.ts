@@ -3,6 +3,7 @@
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Command } from '../../data/command.ts'
+import { withPart } from '../../data/read-tracking.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { isAttachedElsewhere, refuseIfPeerRemoved } from '../../state/exports/held-elsewhere.ts'
 import { type MovePlan, type MoveRequest, planMove } from './export-moves.ts'
@@ -30,21 +31,10 @@ export class ExportMover {
   async move(
     request: MoveRequest,
   ): Promise<{ exports: ExportView[]; skipped: MovePlan['skipped'] }> {
-    const { volumes, skipped, commands } = this.#planMove(await this.#cluster.state(), request)
+    const planned = this.#planMove(await this.#cluster.state(), request)
+    const { volumes, skipped } = request.dry_run ? planned : await this.#commit(request, planned)
     const ids = new Set(volumes.map(one => one.id))
     if (!request.dry_run) {
-      await this.#sockets.chooseUsers(volumes)
-      await this.#cluster.change(commands).catch(thrown => {
-        if (!isAttachedElsewhere(thrown)) throw thrown
-        throw new ShoalError(
-          'busy',
-          `${request.from} still holds its volumes, or another peer has just taken one`,
-          {
-            why: 'no volume was moved',
-            next: `if ${request.from} has just failed, retry in a few seconds; to disconnect its clients, add --takeover`,
-          },
-        )
-      })
       await this.#sockets.untilServed(volumes)
       await this.#sockets.untilListening(ids)
       await this.#sockets.shareAll()
@@ -54,6 +44,23 @@ export class ExportMover {
       exports: state.exports.filter(one => ids.has(one.volume)).map(one => exportView(state, one)),
       skipped,
     }
+  }
+
+  /** Commits a move, and returns its plan, which may differ from the `expected` one. */
+  async #commit(request: MoveRequest, expected: MovePlan): Promise<MovePlan> {
+    await this.#sockets.chooseUsers(expected.volumes)
+    const decide = (state: ClusterState) => {
+      const plan = this.#planMove(state, request)
+      return { writes: plan.commands, reply: () => plan }
+    }
+    return this.#cluster.change(decide).catch(thrown => {
+      if (!isAttachedElsewhere(thrown)) throw thrown
+      const message = `${request.from} still holds its volumes, or another peer has just taken one`
+      throw new ShoalError('busy', message, {
+        why: 'no volume was moved',
+        next: `if ${request.from} has just failed, retry in a few seconds; to disconnect its clients, add --takeover`,
+      })
+    })
   }
 
   /**
@@ -82,7 +89,11 @@ export class ExportMover {
   #planMove(state: ClusterState, request: MoveRequest): MovePlan {
     const id = this.#init.selfId()!
     refuseIfPeerRemoved(state, id)
-    const own = { ...state, exports: state.exports.filter(one => one.peer === id) }
+    const own = withPart(
+      state,
+      'exports',
+      state.exports.filter(one => one.peer === id),
+    )
     return planMove(state, request, {
       id,
       socketFor: (volume, kind) => this.#sockets.pathFor(own, volume, kind),

@@ -165,12 +165,17 @@ export class Exports {
    * Stores a volume's serial number in a label, so that it survives a restore. The default serial
    * number contains the volume's ID, which a restore changes.
    */
-  async #keepSerial(state: ClusterState, { id, labels, reader }: VolumeRecord): Promise<void> {
-    const mayLabel =
-      reader === null && !isClientView(state) && Object.keys(labels).length < labelsMax
-    if (!mayLabel || serialLabel in labels) return
+  async #keepSerial(state: ClusterState, { id }: VolumeRecord): Promise<void> {
+    const lacksSerial = (now: ClusterState) => {
+      // A reader is no volume, and has no labels.
+      const labels = volumeWithId(now, id)?.labels
+      return labels && !(serialLabel in labels) && Object.keys(labels).length < labelsMax
+    }
+    if (isClientView(state) || !lacksSerial(state)) return
     const changes = { [serialLabel]: `shoal-${id}` }
-    await this.#cluster.change({ type: 'set_labels', volume: id, snapshot: null, changes })
+    await this.#cluster.change(now =>
+      lacksSerial(now) ? { type: 'set_labels', volume: id, snapshot: null, changes } : [],
+    )
   }
 
   /**

@@ -50,5 +50,10 @@ export async function finishThick(
   if (!thick) return
   const state = await cluster.state()
   const unfinished = names.map(name => findVolume(state, name)).filter(isAwaitingSpace)
-  for (const { id } of unfinished) await cluster.change(makeThick(id))
+  for (const { name } of unfinished) {
+    await cluster.change(now => {
+      const volume = findVolume(now, name)
+      return isAwaitingSpace(volume) ? makeThick(volume.id) : []
+    })
+  }
 }

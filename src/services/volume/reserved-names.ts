@@ -32,15 +32,18 @@ export function reservedNames(state: ClusterState): Static<typeof ReservedNameSc
  * @throws ShoalError `not_found` if it has none.
  */
 export async function releaseName(name: string, cluster: ClusterPort): Promise<void> {
-  await cluster.catchUp()
-  const holds = reservedNames(await cluster.state()).filter(one => one.name === name)
-  if (holds.length === 0) {
-    throw new ShoalError('not_found', `the name ${name} is not reserved`, {
-      next: 'shoal export reserved list',
-    })
-  }
-  for (const kind of new Set(holds.map(one => one.kind)))
-    await cluster.change({ type: 'reuse_name', claim: { kind, name, owner: nobody } })
+  await cluster.change(state => {
+    const holds = reservedNames(state).filter(one => one.name === name)
+    if (holds.length === 0) {
+      throw new ShoalError('not_found', `the name ${name} is not reserved`, {
+        next: 'shoal export reserved list',
+      })
+    }
+    const kinds = [...new Set(holds.map(one => one.kind))]
+    return kinds.map(
+      kind => ({ type: 'reuse_name', claim: { kind, name, owner: nobody } }) as const,
+    )
+  })
 }
 
 /** Warns before the cluster refuses forced deletions. Names that their volumes still have do not count. */

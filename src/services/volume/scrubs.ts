@@ -60,7 +60,7 @@ export class Scrubs {
   /** Lets the abandoned ranges of the named volume read as if they had never been written. */
   async clearLost(name: string): Promise<null> {
     const { id } = findIntactVolume(await this.#cluster.state(), name)
-    await new LossRecorder(this.#cluster).propose([{ type: 'clear_loss', volume: id }])
+    await new LossRecorder(this.#cluster).clear(id)
     return null
   }
 

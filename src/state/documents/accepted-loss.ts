@@ -10,7 +10,8 @@ import { type ClusterState, isIntact, placementsOf, type VolumeRecord } from '..
 import { parentOf, policiesReadBy, volumeWithId } from '../lookups.ts'
 
 /** The commands that give data up. Propose them only through `LossRecorder`. */
-export type LossCommand = CommandOf<'pg_promote' | 'pg_abandon' | 'clear_loss'>
+export type LossCommand = CommandOf<'pg_promote' | 'pg_abandon'>
+type AnyLoss = LossCommand | CommandOf<'clear_loss'>
 
 /** How many losses have affected a volume, and the ID of its newest snapshot at the last one. */
 interface VolumeLosses {
@@ -48,6 +49,20 @@ export class LossRecorder {
    */
   async propose(commands: readonly LossCommand[]): Promise<Applied[]> {
     if (commands.length === 0) return []
+    await this.#record(commands)
+    const outcomes = []
+    for (const command of commands) outcomes.push(await this.#cluster.compareAndSet(command))
+    return outcomes
+  }
+
+  /** Like `propose`, for the command that lets the abandoned ranges of a volume read as unwritten. */
+  async clear(volume: number): Promise<void> {
+    const command = { type: 'clear_loss', volume } as const
+    await this.#record([command])
+    await this.#cluster.change(() => command)
+  }
+
+  async #record(commands: readonly AnyLoss[]): Promise<void> {
     const cluster = this.#cluster
     await cluster.catchUp()
     const affected = affectedVolumes(await cluster.state(), commands)
@@ -55,9 +70,6 @@ export class LossRecorder {
       const some = affected.slice(at, at + writesPerCommandMax)
       await cluster.change(state => some.flatMap(({ id }) => lossWrites(state, id)))
     }
-    const outcomes = []
-    for (const command of commands) outcomes.push(await cluster.change(command))
-    return outcomes
   }
 
   /**
@@ -116,13 +128,6 @@ export function startCopy(state: ClusterState, volumes: readonly number[]): Comm
   return { type: 'write_documents', writes: [write] }
 }
 
-/** Returns a command that makes its batch fail if one of these volumes has had a loss since `state`. */
-export function expectNoLoss(state: ClusterState, volumes: readonly number[]): Command {
-  const unchanged = (id: number) =>
-    volumeLosses.write(state, `${id}`, volumeLosses.get(state, `${id}`), id)
-  return { type: 'write_documents', writes: volumes.map(unchanged) }
-}
-
 function lastRecovery(state: ClusterState): Recovery {
   return recoveries.get(state, 'last') ?? noRecovery
 }
@@ -143,7 +148,7 @@ function lossWrites(state: ClusterState, id: number): DocumentWrite[] {
 }
 
 /** Returns the volumes that read data which `commands` give up. Those include clones. */
-function affectedVolumes(state: ClusterState, commands: readonly LossCommand[]): VolumeRecord[] {
+function affectedVolumes(state: ClusterState, commands: readonly AnyLoss[]): VolumeRecord[] {
   const policies = new Set<number>()
   const cleared = new Set<VolumeRecord>()
   for (const command of commands) {

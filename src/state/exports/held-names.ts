@@ -37,12 +37,13 @@ export function nbdClaim(record: VolumeRecord): NameClaim {
  * no gap remains.
  */
 export async function holdName(cluster: ClusterPort, claim: NameClaim): Promise<void> {
-  await cluster.change({ type: 'hold_name', claim })
+  await cluster.change(() => ({ type: 'hold_name', claim }))
 }
 
 /** Ends the holds of other owners on a name. Call it only once the new export exists. Idempotent. */
 export async function reuseName(cluster: ClusterPort, claim: NameClaim): Promise<void> {
-  if (isReserved(await cluster.state(), claim)) await cluster.change({ type: 'reuse_name', claim })
+  if (!isReserved(await cluster.state(), claim)) return
+  await cluster.change(state => (isReserved(state, claim) ? { type: 'reuse_name', claim } : []))
 }
 
 const indexes = new WeakMap<HeldName[], Map<string, HeldName[]>>()

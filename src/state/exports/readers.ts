@@ -76,11 +76,12 @@ export async function withAttachable<T>(
 }
 
 async function openReader(cluster: ClusterPort, name: string, peer: number) {
-  const state = await cluster.state()
-  const existing = ownReader(state, name, peer)
+  const existing = ownReader(await cluster.state(), name, peer)
   if (existing) return existing
-  const { volume, snapshot } = findSnapshot(state, name)
-  await cluster.change({ type: 'open_snapshot', volume: volume.id, snapshot: snapshot.id, peer })
+  await cluster.change(state => {
+    const { volume, snapshot } = findSnapshot(state, name)
+    return { type: 'open_snapshot', volume: volume.id, snapshot: snapshot.id, peer }
+  })
   return ownReader(await cluster.state(), name, peer)
 }
 

@@ -118,16 +118,28 @@ const parsed = new WeakMap<ClusterState, { index: number; all: Workload[] }>()
 export function workloadsOf(state: ClusterState): Workload[] {
   const known = parsed.get(state)
   if (known && known.index === state.index) return known.all
-  const all = [...records.all(state).values()].map(one => {
-    const candidates = one.settings.candidates.filter(({ peer }) =>
-      state.peers.some(({ id }) => id === peer),
-    )
-    const hasLost = candidates.length < one.settings.candidates.length
-    const record: Workload = hasLost ? { ...one, has_lost_peer: true } : one
-    return withSettings(record, { ...one.settings, candidates })
-  })
+  const all = [...records.all(state).values()].map(one => withoutLostPeers(state, one))
   parsed.set(state, { index: state.index, all })
   return all
+}
+
+/** Returns the present record of a workload. A transaction then depends on no other workload. */
+export function currentWorkload<T extends Workload>(state: ClusterState, old: T): T | undefined {
+  const stored = records.get(state, keyOf(old))
+  return stored?.identity === old.identity ? (withoutLostPeers(state, stored) as T) : undefined
+}
+
+function keyOf(workload: Workload): string {
+  return isShare(workload) ? `share:${workload.volume}` : workload.settings.protocol.name
+}
+
+function withoutLostPeers(state: ClusterState, one: Workload): Workload {
+  const candidates = one.settings.candidates.filter(({ peer }) =>
+    state.peers.some(({ id }) => id === peer),
+  )
+  const hasLost = candidates.length < one.settings.candidates.length
+  const record: Workload = hasLost ? { ...one, has_lost_peer: true } : one
+  return withSettings(record, { ...one.settings, candidates })
 }
 
 /** Returns whether a service is an NFS or an SMB share. */
@@ -152,8 +164,7 @@ export function addressesOf(spec: Pick<WorkloadSettings, 'address' | 'extra_addr
 
 /** Returns the write that replaces `old` as `state` has it, or deletes it. */
 export function workloadWrite(state: ClusterState, old: Workload, next?: Workload): DocumentWrite {
-  if (isShare(old)) return records.write(state, `share:${old.volume}`, next, old.volume)
-  return records.write(state, old.settings.protocol.name, next)
+  return records.write(state, keyOf(old), next, isShare(old) ? old.volume : undefined)
 }
 
 /** Returns the record of a new workload. */

@@ -89,10 +89,10 @@ const lastingToken: Replacement = async (_, fixture) => {
   await createLastingToken('ci', fixture)
 }
 const reservation: Replacement = (state, { cluster }) =>
-  cluster.change({
+  cluster.change(() => ({
     type: 'hold_name',
     claim: { kind: 'nbd', name: 'old', owner: state.held_names.length + 1 },
-  })
+  }))
 
 const lostGroup: Replacement = state => {
   const [pg] = named(state.policies, 'default').pgs

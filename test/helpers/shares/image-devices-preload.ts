@@ -28,7 +28,7 @@ async function attach(cluster: ClusterPort, params: DataMethods['volume.attach']
   const { id: volume, size_bytes } = findVolume(state, name)
   if (!loops.has(name)) {
     const how = { via: 'export', read_only, queues: 0, takeover: null } as const
-    await cluster.change({ type: 'attach', volume, peer: state.peers[0]!.id, ...how })
+    await cluster.change(() => ({ type: 'attach', volume, peer: state.peers[0]!.id, ...how }))
     if (!existsSync(imageOf(name))) writeFileSync(imageOf(name), '')
     truncateSync(imageOf(name), size_bytes)
     loops.set(name, (await run('losetup', ['--find', '--show', imageOf(name)])).trim())
@@ -42,7 +42,7 @@ async function detach(cluster: ClusterPort, name: string) {
   if (loops.has(name)) await run('losetup', ['--detach', loops.get(name)!])
   loops.delete(name)
   for (const { peer, generation } of attachments)
-    await cluster.change({ type: 'detach', volume, peer, generation })
+    await cluster.change(() => ({ type: 'detach', volume, peer, generation }))
   return {}
 }
 

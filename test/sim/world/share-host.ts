@@ -117,7 +117,7 @@ export class ShareHost {
       })
     const { volume_id: volume, generation } = device
     this.#report({ kind: 'detaches', volume })
-    await port.change({ type: 'detach', volume, peer: this.#peer.id, generation })
+    await port.change(() => ({ type: 'detach', volume, peer: this.#peer.id, generation }))
   }
 
   /** The data process takes a volume over from a peer whose lease is over (rule F2). */
@@ -129,7 +129,7 @@ export class ShareHost {
     if (held?.peer === peer) return
     const takeover = held && !cluster.peer(held.peer)!.hasLease ? held.generation : null
     const options = { via: 'ublk', read_only: false, queues: 0, takeover } as const
-    await port.change({ type: 'attach', volume, peer, ...options })
+    await port.change(() => ({ type: 'attach', volume, peer, ...options }))
   }
 
   #report(event: ShareEvent): void {

@@ -256,7 +256,7 @@ function create(name: string, labels = {}) {
 test("a project's iSCSI export is shown to its operator, and keeps its volume in the project", async () => {
   const { id } = await create('lab-lun')
   const name = 'iqn.2020-01.test:lun'
-  await p1.cluster.change([
+  await p1.cluster.change(() => [
     { type: 'set_portal', peer: 2, address: '127.0.0.1:3260' },
     { type: 'create_target', volume: id, name, peers: [2], access: [] },
   ])

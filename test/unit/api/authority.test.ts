@@ -40,8 +40,8 @@ test('a credential that is committed just after the switch is sealed again', asy
   const key = writeKey(paths.nextAuthority, 'authority', 50)
   const ca = await createCa(state, Buffer.alloc(32, 50), ' next')
   const hold = (peer: number) =>
-    cluster.change({ type: 'hold_next_authority', peer, key, is_held: true })
-  await cluster.change({ type: 'announce_authority', key, ca })
+    cluster.change(() => ({ type: 'hold_next_authority', peer, key, is_held: true }))
+  await cluster.change(() => ({ type: 'announce_authority', key, ca }))
   await hold(1)
   assert.match((await failure(p1.api.call('authority.finish'), 'unavailable')).why!, 'p2, p3')
   assert.match((await reasonOf('authority_rotating'))!.next, '--cancel')
@@ -53,11 +53,11 @@ test('a credential that is committed just after the switch is sealed again', asy
   await secrets.store({ token: 'b' }, sealed => {
     const place = { type: 'directory', path: '/nas' } as const
     const breaker = { type: 'storage', id: '04'.repeat(8), place, sealed } as const
-    return cluster.change({ type: 'set_tie_breaker', breaker, expected: 0 })
+    return cluster.change(() => ({ type: 'set_tie_breaker', breaker, expected: 0 }))
   })
   await secrets.store({ token: 't' }, async sealed => {
     if (authorityOf(await cluster.state()).next) await p1.api.call('authority.finish')
-    await cluster.change({ type: 'set_remote', remote: { ...remote, sealed } })
+    await cluster.change(() => ({ type: 'set_remote', remote: { ...remote, sealed } }))
   })
   const { authority_key, sites } = await cluster.state()
   assert.is(authority_key, key)

@@ -271,7 +271,7 @@ lifecycle('the token that replaces a restricted client admits no trusted peer', 
 lifecycle('a forced removal fences a restricted client, and leaves it no grant', async () => {
   const { api, cluster, close } = await startWithClient()
   const attachment = { volume: 1, peer: 4, via: 'nbd', read_only: false, queues: 1 } as const
-  await cluster.change({ type: 'attach', ...attachment, takeover: null })
+  await cluster.change(() => ({ type: 'attach', ...attachment, takeover: null }))
   const remove = (force: boolean) =>
     api.call('peer.remove', { params: { name: 'c1' }, query: { force } })
   assert.match((await failure(remove(false), 'busy')).next!, 'shoal peer remove c1 --force')

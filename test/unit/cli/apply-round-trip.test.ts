@@ -274,7 +274,7 @@ async function startWatched() {
     fixture,
     `${basics}host = [{ name = "esx", initiators = ${initiators}, chap = "none" }]`,
   )
-  await cluster.change({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' })
+  await cluster.change(() => ({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' }))
   // No peer serves here, and a request does not wait for one that is down.
   await fixture.mutate(state => Object.assign(state.peers[1]!, { state: 'down' }))
   const watched = { api: fixture.api, wasServed: false }

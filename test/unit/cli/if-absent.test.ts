@@ -12,7 +12,6 @@ import { loadCommands } from '../../../src/cli/main.ts'
 import { toShoalError } from '../../../src/common/errors.ts'
 import { refuseDifferent } from '../../../src/common/if-absent.ts'
 import { packageRoot } from '../../../src/common/version.ts'
-import { writeCommands } from '../../../src/data/documents.ts'
 import { ntHash } from '../../../src/services/failover/passwords.ts'
 import { createHostCredentials } from '../../../src/services/remote-api/x509.ts'
 import { workloadWrite } from '../../../src/state/exports/workloads.ts'
@@ -165,7 +164,7 @@ test('a share is compared, and so is the password of its user', async () => {
   const copies = [{ peer: 1, sealed: await cluster.data.request('secret.seal', secret) }]
   share.settings.protocol.kind = 'smb'
   share.settings.protocol.share.users = [{ name: 'ann', read_only: false, copies }]
-  await cluster.change(writeCommands([workloadWrite(await cluster.state(), share, share)]))
+  await cluster.change(state => workloadWrite(state, share, share))
   const { address, networks } = await api.call('share.show', { params: { name: 'docs' } })
   const allowed = networks.map(network => ` --allow ${network}`).join('')
   const create = (flags: string) =>

@@ -170,7 +170,7 @@ test('an NVMe export does not lose its standby unnoticed', async ({ fixture }) =
   const protocol = { type: 'nvme', nqn: 'nqn.2026-01.test:docs', transports: ['tcp'], hosts: [] }
   const settings = { candidates, is_enabled: true, protocol } as ServiceSettings
   const identity = '1'.repeat(32)
-  await fixture.cluster.change({ type: 'create_service', volume: 1, identity, settings })
+  await fixture.cluster.change(() => ({ type: 'create_service', volume: 1, identity, settings }))
   const { effects } = await replace(fixture, 'p2', 'p3')
   await step(fixture)
   assert.match(await step(fixture), 'draining,replace-p2 blocked')

@@ -1,4 +1,5 @@
 // Tests the repair of a peer's list of disks.
+
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -12,6 +13,7 @@ import { preserveNewerFiles } from '../../../src/daemon/directory/newer-files.ts
 import type { DataPort } from '../../../src/data/client.ts'
 import { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { Command } from '../../../src/data/command.ts'
+import { partsOf } from '../../helpers/fixtures/apply-command.ts'
 import { addDisk, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
 
@@ -34,9 +36,11 @@ function thirdPeer() {
   const state = threePeers()
   addDisk(state, 3)
   const proposed: Command[] = []
-  const propose = (command: Command) => {
-    proposed.push(command)
-    if (command.type === 'set_disk') state.disks[command.disk - 1]!.state = command.state!
+  const propose = (batch: Command) => {
+    for (const command of partsOf(batch)) {
+      proposed.push(command)
+      if (command.type === 'set_disk') state.disks[command.disk - 1]!.state = command.state!
+    }
     return { outcome: { applied: {} } }
   }
   const answers: Record<string, (params: { command: Command }) => unknown> = {

@@ -165,9 +165,9 @@ test('a share of level 3 keeps its settings, its owner and its maintenance', asy
     const body = JSON.stringify(extras)
     now.documents.push({ key: `share/${share.identity}`, version: 1, volume: 1, body })
   })
-  await fixture.cluster.change(oldShareCommand(share))
+  await fixture.cluster.change(() => oldShareCommand(share))
   const { id } = state.services[0]!
-  await fixture.cluster.change({ type: 'assign_service', id, expected: 0, owner: 2 })
+  await fixture.cluster.change(() => ({ type: 'assign_service', id, expected: 0, owner: 2 }))
   assert.equal(sharesOf(await fixture.cluster.state()), [])
   startLeader()
   await fixture.api.call('cluster.upgrade')

@@ -95,7 +95,10 @@ port('a rejection names its objects, whether a proposal or a request caused it',
   })
   const { cluster, data } = fixture
   await cluster.state()
-  const inUse = await failure(cluster.change({ type: 'delete_policy', policy: 1 }), 'busy')
+  const inUse = await failure(
+    cluster.change(() => ({ type: 'delete_policy', policy: 1 })),
+    'busy',
+  )
   data.overrides.set('device.list', () => {
     throw new PretendError('conflict', 'by ID', { code: 'head_held', volume: 1, peer: 2 })
   })

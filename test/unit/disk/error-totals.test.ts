@@ -23,7 +23,7 @@ test('a disk is drained for errors that no single opening has had, and only once
   try {
     assert.is(await stateAfter(0, 50, 120, 120, 0, 80), 'in')
     assert.is(await stateAfter(81), 'draining')
-    await cluster.change(setDisk(1, { state: 'in' }))
+    await cluster.change(() => setDisk(1, { state: 'in' }))
     assert.is(await stateAfter(81, 90), 'in')
   } finally {
     await close()

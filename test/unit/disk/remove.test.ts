@@ -6,7 +6,7 @@ import type { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { Disks } from '../../../src/disk/disks.ts'
 import { maxReplicasWithout } from '../../../src/services/cluster/placement-input.ts'
-import { changeThrough } from '../../helpers/fixtures/apply-command.ts'
+import { changesThrough } from '../../helpers/fixtures/apply-command.ts'
 import { addDisk, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { settled } from '../../helpers/fixtures/reconcile-fixture.ts'
 
@@ -20,7 +20,7 @@ function disksOf(state: ClusterState, self: number, ...failed: number[]): Disks 
   const data = { request: async (method: string) => (method === 'disk.list' ? local : null) }
   const cluster = {
     state: async () => state,
-    change: changeThrough(
+    ...changesThrough(
       async () => state,
       () => undefined,
     ),

@@ -37,17 +37,17 @@ async function startShare(peers: number[]) {
       const { epoch, revision } = share
       const fields = { epoch, revision, error, size_bytes: 0, sealing_key: '0'.repeat(64) }
       isDone = await isApplied(
-        cluster.change(reportCommand(state, share, { peer, phase, ...fields })),
+        cluster.change(() => reportCommand(state, share, { peer, phase, ...fields })),
       )
     }
   }
   const assign = async (owner: number) =>
-    cluster.change(assignCommand(await cluster.state(), await service(), owner))
+    cluster.change(async () => assignCommand(await cluster.state(), await service(), owner))
   const set = (body: object) =>
     api.call('share.set', { params: { name: 'docs' }, body: body as never })
   const share = makeShare({ id: 1, name: 'docs' }, peers)
   const write = workloadWrite(await cluster.state(), share, share)
-  await cluster.change(writeCommands([write]))
+  await cluster.change(() => writeCommands([write]))
   await assign(2)
   const candidatesNow = async () => (await service()).settings.candidates.map(one => one.peer)
   return { api, cluster, service, report, assign, set, candidatesNow, close }
@@ -68,7 +68,7 @@ test('the status names an older NFS share with any source port, until the operat
     await set({ enabled: false, force: true })
     const old = structuredClone(await service())
     delete old.settings.protocol.share.is_any_port_chosen
-    await cluster.change(writeCommands([workloadWrite(await cluster.state(), old, old)]))
+    await cluster.change(state => workloadWrite(state, old, old))
     assert.is(await notices(), 1)
     await set({ privileged_ports: false })
     assert.is(await notices(), 0)
@@ -89,7 +89,7 @@ test('an older NFS share requires privileged ports once no client has used anoth
     const old = structuredClone(await service())
     old.settings.protocol.share.privileged_ports = false
     delete old.settings.protocol.share.is_any_port_chosen
-    await cluster.change(writeCommands([workloadWrite(await cluster.state(), old, old)]))
+    await cluster.change(state => workloadWrite(state, old, old))
     assert.equal([await isClosedAt(0), await isClosedAt(quietMs)], [false, false])
     clients = clients.slice(0, 1)
     assert.equal([await isClosedAt(2 * quietMs - 1), await isClosedAt(2 * quietMs)], [false, true])

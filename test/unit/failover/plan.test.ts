@@ -50,7 +50,8 @@ function pass(state: ClusterState, seen: Partial<FailoverInput> = {}): (number |
   const lapsed = seen.lapsed ?? new Set()
   const live = new Set([1, 2, 3].filter(peer => !lapsed.has(peer)))
   const input = { state, nowMs: state.time_ms, holdMs, live, lapsed, silent: new Set<number>() }
-  for (const command of planFailover({ ...input, ...seen })) apply(state, command)
+  for (const command of planFailover({ ...input, ...seen }).flatMap(step => step.commands))
+    apply(state, command)
   return sharesOf(state).map(one => one.owner)
 }
 
@@ -106,7 +107,9 @@ test("the transfer to a mirror's secondary is not fenced for its disabled share"
   const [nowMs, agesMs] = [state.time_ms, new Map([[sharesOf(state)[0]!.identity, 10 * holdMs]])]
   const [live, none] = [new Set([1, 2, 3]), new Set<number>()]
   const planned = () =>
-    planFailover({ state, nowMs, agesMs, holdMs, live, lapsed: none, silent: none })
+    planFailover({ state, nowMs, agesMs, holdMs, live, lapsed: none, silent: none }).flatMap(
+      step => step.commands,
+    )
   assert.is(planned()[0]?.type, 'fence_attachment')
   state.sites.mirrors.push({ volumes: [1], state: { role: 'secondary' } } as MirrorRecord)
   assert.equal(planned(), [])

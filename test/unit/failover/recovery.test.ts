@@ -37,7 +37,7 @@ test.before.each(async () => {
   state = { ...threePeers(), volumes: [makeVolume(1, 'docs'), makeVolume(2, 'db')] }
   putShare(state, makeShare({ id: 1, name: 'docs' }, [2, 3], '10.0.0.50/24', 'smb'))
   fixture = await startApi(data => Object.assign(data, { state, selfId: 1 }))
-  await fixture.cluster.change({
+  await fixture.cluster.change(() => ({
     type: 'create_service',
     volume: 2,
     identity: '2'.repeat(32),
@@ -46,7 +46,7 @@ test.before.each(async () => {
       is_enabled: true,
       protocol: { type: 'nvme', nqn: 'nqn.2026-01.test:db', transports: ['tcp'], hosts: [] },
     },
-  })
+  }))
 })
 test.after.each(() => {
   for (const loop of leader) loop.stop()
@@ -64,7 +64,9 @@ test('they end at once, are disabled, and stay enabled when the operator has dec
   assert.match(advice.join(), /export set db --enable.*share set docs --enable/)
 
   for (const one of allServices(state))
-    await fixture.cluster.change(updateCommand(state, one, { ...one.settings, is_enabled: true }))
+    await fixture.cluster.change(() =>
+      updateCommand(state, one, { ...one.settings, is_enabled: true }),
+    )
   assert.equal(
     [enabled(), ended()],
     [

@@ -28,7 +28,7 @@ const current = async () => workloadsOf(await fixture.cluster.state())[0]!
 
 async function write(record: Workload): Promise<void> {
   const writes = [workloadWrite(await fixture.cluster.state(), record, record)]
-  await fixture.cluster.change({ type: 'write_documents', writes })
+  await fixture.cluster.change(() => ({ type: 'write_documents', writes }))
 }
 
 /** Records a service that p1 runs. */
@@ -176,8 +176,10 @@ test('a suspension of its supervision is a finding, until the leader ends it', a
   const codesAt = async (nowMs: number) => {
     const none = new Set<number>()
     const seen = { nowMs, holdMs: 10_000, live: new Set([1, 2]), lapsed: none, silent: none }
-    for (const command of planFailover({ state: await fixture.cluster.state(), ...seen }))
-      await fixture.cluster.change(command)
+    for (const command of planFailover({ state: await fixture.cluster.state(), ...seen }).flatMap(
+      step => step.commands,
+    ))
+      await fixture.cluster.change(() => command)
     return serviceFindings(await fixture.cluster.state()).map(one => one.code)
   }
   assert.equal([await codesAt(4_999), await codesAt(5_000)], [['service_unsupervised'], []])

@@ -19,7 +19,7 @@ import {
   greetingName,
 } from '../../../src/services/monitoring/alerts/channels.ts'
 import { AlertDispatcher } from '../../../src/services/monitoring/alerts/dispatcher.ts'
-import { applyCommand, changeThrough } from '../../helpers/fixtures/apply-command.ts'
+import { applyCommand, changesThrough } from '../../helpers/fixtures/apply-command.ts'
 import { addPeer, emptyState } from '../../helpers/fixtures/cluster-fixture.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
 
@@ -66,7 +66,7 @@ class Scene {
         return { ...structuredClone(this.state), ...status }
       },
       nowMs: async () => this.state.time_ms,
-      change: changeThrough(
+      ...changesThrough(
         async () => this.state,
         command => {
           if (this.leader === null) throw new Error('there is no quorum')

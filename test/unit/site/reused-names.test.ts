@@ -18,7 +18,7 @@ import { Targets } from '../../../src/services/protection/backups/targets/target
 import type { SiteContext } from '../../../src/services/protection/jobs/job.ts'
 import {
   applyCommand,
-  changeThrough,
+  changesThrough,
   overflowEventLog,
 } from '../../helpers/fixtures/apply-command.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -42,7 +42,7 @@ async function upgraded() {
         method === 'secret.seal' ? 'box' : { sealing_key: 'key' },
     },
     provided: (_: unknown, work: () => unknown) => work(),
-    change: changeThrough(
+    ...changesThrough(
       async () => structuredClone(state),
       command => assert.ok('applied' in applyCommand(state, command)),
     ),

@@ -59,7 +59,7 @@ test("a project's token moves its own exports, and learns of no others", async (
     for (const name of ['lab-vm', 'lab-disk', 'shop-vm', 'shop-disk']) {
       const place = { volume: (await createVolume(api, name)).id, peer: 2 }
       const endpoint = { type: 'nbd_unix', path: `/run/nbd.d/${name}.sock` } as const
-      await cluster.change(
+      await cluster.change(() =>
         name.endsWith('vm')
           ? { type: 'create_export', ...place, endpoint, owner: { type: 'operator' } }
           : { type: 'attach', ...place, via: 'ublk', read_only: false, queues: 1, takeover: null },

@@ -76,7 +76,7 @@ test("a project's token cannot freeze a guest that also uses another's volume", 
     const ids: number[] = []
     for (const name of ['lab-data', 'lab-root', 'shop-root'])
       ids.push((await createVolume(fixture.api, name)).id)
-    await fixture.cluster.change(ids.map(id => attach(id, 1)))
+    await fixture.cluster.change(() => ids.map(id => attach(id, 1)))
     fixture.services.freezer = freezerOf(fixture, 1, [ids[0]!, ids[2]!])
     const body = { snapshots: ['lab-data@s'], keep_ms: null, lock_ms: null, freeze: true }
     const { message, why } = await failure(fixture.lab.call('snapshot.create', { body }), 'denied')

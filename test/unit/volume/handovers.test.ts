@@ -29,11 +29,11 @@ test.before.each(async () => {
     [source, null],
     [destination, source],
   ] as const)
-    await fixture.cluster.change({
+    await fixture.cluster.change(() => ({
       ...device,
       peer,
       options: { handover_from, boot: null, no_probe: true },
-    })
+    }))
 })
 test.after.each(() => fixture.close())
 
@@ -45,7 +45,7 @@ function on(peer: number, use: 'open' | 'unused'): Handovers {
     release: async ({ id, attachments }) => {
       if (use === 'open') throw new ShoalError('busy', 'the device is open')
       const { generation } = attachments.find(one => one.peer === peer)!
-      await fixture.cluster.change({ type: 'detach', volume: id, peer, generation })
+      await fixture.cluster.change(() => ({ type: 'detach', volume: id, peer, generation }))
     },
   })
 }

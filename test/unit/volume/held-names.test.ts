@@ -44,7 +44,7 @@ async function serve<T>(creation: Promise<T>): Promise<T> {
       settings.is_enabled && owner === null
         ? assignCommand(state, service, 1)
         : reportCommand(state, service, { peer: 1, phase, ...fields })
-    await isApplied(cluster.change(command))
+    await isApplied(cluster.change(() => command))
     return isDone
   })
   return result
@@ -70,9 +70,9 @@ function configuration(state: ClusterState, kind: 'nfs' | 'smb', file: string): 
 
 test('the name of a target is held after a forced deletion, and after that of a disabled one', async () => {
   const name = 'iqn.2026-01.test:disk'
-  await cluster.change({ type: 'set_portal', peer: 1, address: '10.0.0.1:3260' })
+  await cluster.change(() => ({ type: 'set_portal', peer: 1, address: '10.0.0.1:3260' }))
   const create = (volume: number) =>
-    cluster.change({ type: 'create_target', volume, name, peers: [1], access: [] })
+    cluster.change(() => ({ type: 'create_target', volume, name, peers: [1], access: [] }))
   const isHeldFrom = async (owner: number) =>
     isReserved(await cluster.state(), { kind: 'iscsi', name, owner })
   const remove = (volume: string, force: boolean) =>
@@ -88,7 +88,7 @@ test('the name of a target is held after a forced deletion, and after that of a 
   assert.ok(await isHeldFrom(2), 'a request that fails ends no hold')
   await remove('old', true)
   // No gateway serves here, and the command does not wait for one that is down.
-  await cluster.change({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' })
+  await cluster.change(() => ({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' }))
   await fixture.mutate(state => {
     state.peers[1]!.state = 'down'
   })
@@ -100,7 +100,7 @@ test('the name of a target is held after a forced deletion, and after that of a 
 })
 
 test('the hosts that have lost an iSCSI or NVMe export do not find the next one of their volume', async () => {
-  await cluster.change({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' })
+  await cluster.change(() => ({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' }))
   await fixture.mutate(state => {
     state.peers[1]!.state = 'down'
   })
@@ -133,7 +133,7 @@ test('the hosts that have lost an iSCSI or NVMe export do not find the next one 
 })
 
 test('an export that was disabled by force is enabled only while its volume is unchanged', async () => {
-  await cluster.change({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' })
+  await cluster.change(() => ({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' }))
   await fixture.mutate(state => {
     state.peers[1]!.state = 'down'
   })
@@ -222,7 +222,7 @@ test('a name stays reserved for years, until the operator releases it', async ()
 })
 
 test('an iSCSI export that a cluster recovery has disabled is enabled only on request', async () => {
-  await cluster.change({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' })
+  await cluster.change(() => ({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' }))
   await fixture.mutate(state => {
     state.peers[1]!.state = 'down'
   })

@@ -24,7 +24,7 @@ test.before.each(async () => {
   })
   const place = { type: 'directory', path: '/vault' } as const
   const target = { name: 'vault', place, is_encrypted: false, sealed: '' }
-  await fixture.cluster.change({ type: 'set_backup_target', target })
+  await fixture.cluster.change(() => ({ type: 'set_backup_target', target }))
   await create('sound', { tier: 'gold' })
   await create('vm.partial', { 'shoal.import': 'vm', tier: 'gold' })
 })
@@ -63,7 +63,7 @@ test('a schedule and a dump leave it out, and that of a restore too', async () =
     skips_damage: false,
   }
   const volume = { name: 'test-restore-1', size_bytes: 2 ** 20, block_size: 512, policy: 1 }
-  await fixture.cluster.change({ type: 'start_restore', volume, source })
+  await fixture.cluster.change(() => ({ type: 'start_restore', volume, source }))
   const keep = [{ period_ms: 3_600_000, count: 1 }]
   await call('named_schedule.set', {
     body: { name: 'gold', every_ms: 3_600_000, keep, labels: ['tier'] },

@@ -23,7 +23,7 @@ test.before.each(async () => {
     takeover: null,
   } as const
   for (const volume of [1, 2]) {
-    for (const peer of [1, 2]) await fixture.cluster.change({ ...device, volume, peer })
+    for (const peer of [1, 2]) await fixture.cluster.change(() => ({ ...device, volume, peer }))
   }
 })
 test.after.each(() => fixture.close())

@@ -30,7 +30,7 @@ const setHost = (body: object) =>
 /** Raises the level, and runs a step of the upgrade until it has nothing left to do. */
 async function upgrade(step: (state: ClusterState) => Command[]): Promise<ClusterState> {
   await fixture.mutate(state => Object.assign(state, { level: 5, level_newest: 5 }))
-  await fixture.cluster.change(step(await fixture.cluster.state()))
+  await fixture.cluster.change(step)
   const state = await fixture.cluster.state()
   assert.equal(step(state), [])
   return state
@@ -39,7 +39,13 @@ async function upgrade(step: (state: ClusterState) => Command[]): Promise<Cluste
 test('an export stays on the common socket, until the command of the status replaces it', async () => {
   const endpoint = { type: 'nbd_unix', path: '/run/nbd.sock' } as const
   const owner = { type: 'operator' } as const
-  await fixture.cluster.change({ type: 'create_export', volume: 1, peer: 1, endpoint, owner })
+  await fixture.cluster.change(() => ({
+    type: 'create_export',
+    volume: 1,
+    peer: 1,
+    endpoint,
+    owner,
+  }))
   const { id } = (await fixture.api.call('export.list'))[0]!
   const [finding] = await findings()
   assert.is(finding!.code, 'export_common_socket')
@@ -51,7 +57,7 @@ test('an export stays on the common socket, until the command of the status repl
 
 test('an open host is noted until it has a secret, or the operator declines', async () => {
   const host = { name: 'old', initiators, networks: [], chap: null }
-  await fixture.cluster.change({ type: 'create_host', host })
+  await fixture.cluster.change(() => ({ type: 'create_host', host }))
   assert.match((await findings())[0]!.next!, 'shoal host set old --chap')
   await setHost({ chap: 'none' })
   assert.equal(await findings(), [])
@@ -85,7 +91,10 @@ test('a host that writes through two peers is a warning', async () => {
 })
 
 test('the upgrade makes a reserved name last', async () => {
-  await fixture.cluster.change({ type: 'hold_name', claim: { kind: 'nbd', name: 'db', owner: 7 } })
+  await fixture.cluster.change(() => ({
+    type: 'hold_name',
+    claim: { kind: 'nbd', name: 'db', owner: 7 },
+  }))
   const { held_names } = await upgrade(renewHolds)
   assert.equal(
     held_names.map(one => one.until_ms),
@@ -96,7 +105,7 @@ test('the upgrade makes a reserved name last', async () => {
 test('the upgrade lets a host keep activating what it has attached', async () => {
   const options = { handover_from: null, boot: null, no_probe: false }
   const device = { via: 'ublk', read_only: false, queues: 0, takeover: null, options } as const
-  await fixture.cluster.change({ type: 'attach', volume: 1, peer: 1, ...device })
+  await fixture.cluster.change(() => ({ type: 'attach', volume: 1, peer: 1, ...device }))
   const state = await upgrade(keepActivations)
   assert.equal([mayActivate(state, 1), mayActivate(state, 2)], [true, false])
 })

@@ -102,12 +102,12 @@ test('a tenant neither sees nor cancels the jobs at other targets', async () => 
 test("a tenant cannot cancel the rollback of a group with another project's volume", async () => {
   const source = { target: 't', volume: 'x', chain: 'c', sequence: 0, snapshot: 's' }
   for (const [at, name] of ['lab-db', 'shop-db'].entries()) {
-    await site.cluster.change({
+    await site.cluster.change(async () => ({
       type: 'start_restore_in_place',
       volume: (await createVolume(site.api, name)).id,
       source: { ...source, skips_damage: false },
       in_place: { saved: { name: 'before', identity: `${at}`.repeat(32) }, result: null },
-    })
+    }))
   }
   const body = { volume: 'lab-db' }
   await failure(site.lab.call('backup.cancel', { body }), 'denied')
@@ -181,13 +181,13 @@ test('a tenant reads only its own events, also as a stream', async () => {
   const volumes = await site.api.call('volume.list')
   for (const name of ['shop-a', 'lab-a']) {
     const subject = `volume ${volumes.find(one => one.name === name)!.id}`
-    await site.cluster.change({
+    await site.cluster.change(() => ({
       type: 'record_event',
       severity: 'warn',
       code: 'test',
       subject,
       message: `${name} is slow`,
-    })
+    }))
   }
   assert.is((await site.lab.call('event.list')).map(one => one.message).join(), 'lab-a is slow')
   assert.is((await stream.next()).value.subject, 'volume lab-a')

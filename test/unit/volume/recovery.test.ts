@@ -11,7 +11,7 @@ import { recoverPolicy } from '../../../src/services/volume/policy-recovery.ts'
 import { planRecovery } from '../../../src/services/volume/recovery.ts'
 import { volumeView } from '../../../src/services/volume/volume-view.ts'
 import { precedesAcceptedLoss } from '../../../src/state/documents/accepted-loss.ts'
-import { changeThrough } from '../../helpers/fixtures/apply-command.ts'
+import { changesThrough } from '../../helpers/fixtures/apply-command.ts'
 import {
   makePg,
   makePolicy,
@@ -221,7 +221,7 @@ recovery('a recovery first records that the existing snapshots may lose data', a
   const cluster = {
     state: async () => state,
     catchUp: async () => undefined,
-    change: changeThrough(
+    ...changesThrough(
       async () => state,
       command => {
         proposed.push(command)

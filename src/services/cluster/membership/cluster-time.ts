@@ -74,7 +74,12 @@ export class ClusterTime {
     }
     const step = { steps: report.steps + 1, time_ms: toMs }
     await this.#cluster.change(timeSteps.edit('last', () => step))
-    await this.#cluster.change({ type: 'step_time', kind: mode, by_ms, expected: report.steps })
+    await this.#cluster.compareAndSet({
+      type: 'step_time',
+      kind: mode,
+      by_ms,
+      expected: report.steps,
+    })
     return view
   }
 }

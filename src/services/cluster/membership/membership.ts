@@ -268,7 +268,9 @@ export class Membership {
     if (level > was) {
       // The document comes first, so that the leader converts even if this peer fails after the raise.
       await cluster.change(upgrades.edit(unfinishedUpgrade, old => old ?? was + 1))
-      await cluster.change({ type: 'set_cluster_level', level })
+      await cluster.change(state =>
+        state.level < level ? { type: 'set_cluster_level', level } : [],
+      )
     }
     const probe = async () => hasLevel(await cluster.state(), level) || undefined
     if (await cluster.until(upgradeMs, probe)) return { was, level }

@@ -133,12 +133,11 @@ export class Peers {
 
   /**
    * Marks the peer and its disks as `out`. The reconciler deletes them once nothing depends on
-   * them. A restricted client first loses its grants, which fences it. `guards` are proposed with the
-   * removal, which fails if one of them does.
+   * them. A restricted client first loses its grants, which fences it.
    * @throws ShoalError `would_lose_data` if data or redundancy would be lost; `busy` if the peer
    *   holds data or has volumes attached; `conflict` if no other peer could vote.
    */
-  async remove(name: string, options: RemovalOptions, guards: Command[] = []): Promise<PeerView> {
+  async remove(name: string, options: RemovalOptions): Promise<PeerView> {
     return this.#cluster.change(async () => {
       const { state, peer, disks } = await this.#removable(name, options)
       // A restricted client could otherwise prevent its removal by attaching a volume again.
@@ -149,7 +148,7 @@ export class Peers {
         : attachedOn(state, peer.id).flatMap(reader => readerRelease(state, reader))
       const departures = disks.map(disk => setDisk(disk.id, { state: 'out' }))
       return {
-        writes: [...guards, ...releases, ...departures, updatePeer(peer.id, { state: 'out' })],
+        writes: [...releases, ...departures, updatePeer(peer.id, { state: 'out' })],
         reply: after => this.#view(after.state, { ...peer, state: 'out' }),
       }
     })

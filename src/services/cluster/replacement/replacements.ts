@@ -8,6 +8,7 @@ import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type Command, updatePeer } from '../../../data/command.ts'
 import { withDocument } from '../../../data/documents.ts'
 import type { ClusterState, PeerRecord } from '../../../data/state.ts'
+import { peerName } from '../../../data/state.ts'
 import type { Decision } from '../../../data/transaction.ts'
 import { recordDrain } from '../../../state/documents/drains.ts'
 import {
@@ -141,29 +142,40 @@ export class Replacements {
     })
   }
 
-  /** Takes one step of each replacement. Each step fails if the task was cancelled or changed meanwhile. */
+  /** Takes one step of each replacement. */
   async pass(state: ClusterState): Promise<void> {
-    if (state.unreported) return
-    for (const replacement of replacements.all(state).values()) {
-      // Its task is about to end it.
-      if (isBeingCancelled(state, replacement.old)) continue
-      const progress = progressOf(state, replacement)
-      const guard = write(state, replacement.old, replacement)
-      const [inherited] = inheritedWorkloads(state, replacement.old, replacement.successor)
-      if (!progress) await this.#cluster.change(write(state, replacement.old, undefined))
-      else if (inherited)
-        await this.#cluster.change([guard, addPeer(state, inherited, replacement.successor)])
-      else if (progress.step.type === 'drain')
-        await this.#cluster.change([guard, updatePeer(replacement.old, { state: 'draining' })])
-      // This needs no guard, because a cancellation does not undo it.
-      else if (progress.step.type === 'give_up')
-        await this.#cluster.change({ type: 'give_up_disks', disks: progress.step.disks })
-      else if (progress.step.type === 'remove')
-        await this.#peers.remove(progress.old.name, { force: false, allow_degraded: false }, [
-          guard,
-        ])
+    const cluster = this.#cluster
+    for (const { old } of replacements.all(state).values()) {
+      const step = nextStep(state, old)
+      if (step === 'remove') {
+        const check = (now: ClusterState) => {
+          if (nextStep(now, old) !== 'remove')
+            throw new ShoalError('conflict', 'the replacement has changed')
+        }
+        const options = { force: false, allow_degraded: false }
+        await cluster.provided(check, () => this.#peers.remove(peerName(state, old), options))
+      } else if (step.length > 0) {
+        await cluster.change(now => {
+          const writes = nextStep(now, old)
+          return writes === 'remove' ? [] : writes
+        })
+      }
     }
   }
+}
+
+/** Returns the writes that advance the replacement of the peer `old`, or that the peer can be removed. */
+function nextStep(state: ClusterState, old: number): Command[] | 'remove' {
+  const replacement = replacements.get(state, `${old}`)
+  // The task of one that is being cancelled is about to end it.
+  if (!replacement || state.unreported || isBeingCancelled(state, old)) return []
+  const step = progressOf(state, replacement)?.step
+  if (!step) return [write(state, old, undefined)]
+  const [inherited] = inheritedWorkloads(state, old, replacement.successor)
+  if (inherited) return [addPeer(state, inherited, replacement.successor)]
+  if (step.type === 'drain') return [updatePeer(old, { state: 'draining' })]
+  if (step.type === 'give_up') return [{ type: 'give_up_disks', disks: step.disks }]
+  return step.type === 'remove' ? 'remove' : []
 }
 
 function isBeingCancelled(state: ClusterState, old: number): boolean {

@@ -115,7 +115,7 @@ export class Movement {
       commands.push({ type: 'set_movement', paused: null, per_disk, per_peer, total })
     if (disk_rate !== null || peer_rate !== null)
       commands.push({ type: 'set_move_rates', disk_rate, peer_rate })
-    await this.#cluster.change(commands)
+    await this.#cluster.change(() => commands)
     return this.limits()
   }
 

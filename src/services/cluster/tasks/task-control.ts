@@ -13,6 +13,7 @@ import {
 import type { Write } from '../../../data/transaction.ts'
 import {
   cancelConversion,
+  finishedError,
   refuseIfFinished,
   refuseIrreversible,
 } from '../../../state/conversion.ts'
@@ -172,17 +173,24 @@ export class TaskControl {
     if (sweep.kind === 'flatten') {
       return {
         effect: `${name} remains a clone, and keeps the data that has been copied`,
-        run: () => this.#cluster.change({ type: 'cancel_task', task: { kind: 'flatten', volume } }),
+        run: () =>
+          this.#cluster.change(() => ({ type: 'cancel_task', task: { kind: 'flatten', volume } })),
       }
     }
     if (sweep.kind !== 'convert') throw notCancellable(task)
     refuseIrreversible(state, sweep.volume)
     return {
       effect: describeReturn(state, sweep.volume),
-      run: async () => {
-        await this.#cluster.change(cancelConversion(sweep.volume))
-        refuseIfFinished(await this.#cluster.state(), sweep.volume)
-      },
+      run: () =>
+        this.#cluster.change(now => {
+          const current = volumeWithId(now, volume)
+          if (!current?.conversion) throw finishedError(name)
+          refuseIrreversible(now, current)
+          return {
+            writes: cancelConversion(current),
+            reply: after => refuseIfFinished(after.state, current),
+          }
+        }),
     }
   }
 
@@ -209,7 +217,7 @@ export class TaskControl {
     const task = { kind: 'scrub', disk, scrub: running.order } as const
     return {
       effect: 'the scrub ends without a result, and that of a volume does so on all disks',
-      run: () => this.#cluster.change({ type: 'cancel_task', task }),
+      run: () => this.#cluster.change(() => ({ type: 'cancel_task', task })),
     }
   }
 }

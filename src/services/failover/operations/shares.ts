@@ -21,7 +21,7 @@ import {
   sharesOf,
   updateMaintenance,
 } from '../../../state/exports/shares.ts'
-import { newWorkload, workloadWrite } from '../../../state/exports/workloads.ts'
+import { newWorkload, workloadOf, workloadWrite } from '../../../state/exports/workloads.ts'
 import { requireTrusted } from '../../../state/grants.ts'
 import { findVolume } from '../../../state/lookups.ts'
 import { openOwnCopy } from '../../../state/own-copy.ts'
@@ -159,9 +159,10 @@ export class Shares {
       if (request.reuse_name) await reuseName(cluster, claim)
       return shareView(found.state, found.service, [])
     } catch (thrown) {
-      // This is rejected if the share still exists.
       if (request.size !== null)
-        await cluster.change({ type: 'delete_volume', volume }).catch(() => null)
+        await cluster
+          .change(state => (workloadOf(state, volume) ? [] : { type: 'delete_volume', volume }))
+          .catch(() => null)
       throw thrown
     }
   }

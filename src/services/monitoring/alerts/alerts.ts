@@ -15,6 +15,7 @@ import type {
   AlertTargetRecord,
   ClusterState,
 } from '../../../data/state.ts'
+import { recordDelivery } from './changes.ts'
 import { adviceOn, checkChannel, describeChannel, describeFailures } from './channels.ts'
 import { messageOf, summarize } from './message.ts'
 import type { AlertTargetSchema } from './schemas.ts'
@@ -121,12 +122,7 @@ export class Alerts {
     const failure = describeFailures(await urls.deliver(channel, message))
     const isRetried = targetView(state.alerts, target).pending > 0
     if (failure !== target.failure && (failure !== null || !isRetried) && state.reachable)
-      await this.#cluster.change({
-        type: 'record_alert_delivery',
-        target: name,
-        notification: test.id,
-        failure,
-      })
+      await this.#cluster.change(recordDelivery(target, test.id, failure))
     if (failure === null) return
     const isAboutTls = channel.kind === 'smtp' && /certificate|STARTTLS/.test(failure)
     const hint = isAboutTls
@@ -160,10 +156,11 @@ export class Alerts {
    * @throws ShoalError `usage` for an unknown code, unless another version has silenced it.
    */
   async silence(request: { code: string | null; for_ms: number; reason: string }) {
-    const { silences } = (await this.#cluster.state()).alerts
-    const isSilenced = silences.some(one => one.code === request.code)
-    if (request.code !== null && !isSilenced) checkHealthCode(request.code)
-    await this.#cluster.change({ type: 'silence_alerts', ...request })
+    await this.#cluster.change(({ alerts }) => {
+      const isSilenced = alerts.silences.some(one => one.code === request.code)
+      if (request.code !== null && !isSilenced) checkHealthCode(request.code)
+      return { type: 'silence_alerts', ...request }
+    })
     return (await this.list()).silences
   }
 }

@@ -1,6 +1,7 @@
 // Decides what to announce: it compares the cluster's health with the alerts that have been sent.
 // Everything here is pure, and `AlertDispatcher` acts on the results.
 
+import { isDeepStrictEqual } from 'node:util'
 import { briefOf, incidentsOf } from '../../../common/incidents.ts'
 import type {
   AlertChange,
@@ -9,6 +10,7 @@ import type {
   AlertsRecord,
   AlertTargetRecord,
 } from '../../../data/state.ts'
+import type { Decide, Writes } from '../../../data/transaction.ts'
 import type { StatusView } from '../../cluster/health/status.ts'
 
 /** The most findings with one code that an alert quotes. */
@@ -206,5 +208,20 @@ export class Settling {
   /** Forgets the running delay. Call it when nothing is awaiting an announcement. */
   reset(): void {
     this.#waiting = null
+  }
+}
+
+/** Returns the transaction that records the result of a delivery, unless its target has been replaced. */
+export function recordDelivery(
+  { name, channel }: Pick<AlertTargetRecord, 'name' | 'channel'>,
+  notification: string,
+  failure: string | null,
+): Decide<Writes> {
+  return ({ alerts }) => {
+    const isSame = isDeepStrictEqual(
+      alerts.targets.find(one => one.name === name)?.channel,
+      channel,
+    )
+    return isSame ? { type: 'record_alert_delivery', target: name, notification, failure } : []
   }
 }

@@ -23,6 +23,7 @@ import {
   compareHealth,
   quotingCause,
   recipientsOf,
+  recordDelivery,
   Settling,
 } from './changes.ts'
 import { type Deliver, describeFailures } from './channels.ts'
@@ -110,7 +111,7 @@ export class AlertDispatcher {
     if (!this.#settling.isDue(active, clock.monotonicMs())) return
     const notification = changes.length > 0 ? this.#notification(state, changes, nowMs) : null
     const expected = state.alerts.revision
-    await cluster.change({ type: 'record_alerts', expected, active, notification })
+    await cluster.compareAndSet({ type: 'record_alerts', expected, active, notification })
     this.#settling.reset()
   }
 
@@ -151,7 +152,7 @@ export class AlertDispatcher {
       const added = notification.changes.map(change => change.alert)
       const others = alerts.active.filter(one => added.every(alert => alert.code !== one.code))
       const record = { expected: alerts.revision, active: [...others, ...added], notification }
-      await this.#init.cluster.change({ type: 'record_alerts', ...record })
+      await this.#init.cluster.compareAndSet({ type: 'record_alerts', ...record })
     }
     this.#outage = null
   }
@@ -220,7 +221,7 @@ export class AlertDispatcher {
       return
     }
     const record = (notification: string, failure: string | null) =>
-      cluster.change({ type: 'record_alert_delivery', target, notification, failure })
+      cluster.change(recordDelivery({ name: target, channel }, notification, failure))
     for (const id of finished) await record(id, null)
     // The record of a delivery also clears the target's failure.
     const failure = describeFailures(failures)

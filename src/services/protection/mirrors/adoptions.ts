@@ -95,25 +95,26 @@ export class Adoptions {
         why: 'the restored volumes are older than those there, so mirror them back under other names',
       })
     }
-    const state = await cluster.state()
-    const volumes = saved.volumes.map(one => findVolume(state, one))
-    refuseUnavailable(state, name, volumes)
     // A secondary of release 1.2 does not report the time.
     const isOlder = (report.base_ms ?? Infinity) <= Date.parse(wanted.restored_from)
     const is_paused = report.summary.base !== null && !isOlder
-    await cluster.change({
-      type: 'create_mirror',
-      name,
-      key: saved.key,
-      partner: saved.partner,
-      partner_name,
-      volumes: { role: 'primary', volumes: volumes.map(one => one.id) },
-      settings: {
-        every_ms: wanted.every_ms,
-        limit: wanted.limit,
-        keep: defaultRetention,
-        is_paused,
-      },
+    await cluster.change(state => {
+      const volumes = saved.volumes.map(one => findVolume(state, one))
+      refuseUnavailable(state, name, volumes)
+      return {
+        type: 'create_mirror',
+        name,
+        key: saved.key,
+        partner: saved.partner,
+        partner_name,
+        volumes: { role: 'primary', volumes: volumes.map(one => one.id) },
+        settings: {
+          every_ms: wanted.every_ms,
+          limit: wanted.limit,
+          keep: defaultRetention,
+          is_paused,
+        },
+      }
     })
   }
 

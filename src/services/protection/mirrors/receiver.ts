@@ -8,10 +8,10 @@ import { mutant } from '../../../common/mutants.ts'
 import { checkName, checkNewVolumeName } from '../../../common/names.ts'
 import type { CallerWatch } from '../../../common/roles.ts'
 import { whileTicking } from '../../../common/ticking.ts'
-import type { Command, MirrorSummary } from '../../../data/command.ts'
+import type { MirrorSummary } from '../../../data/command.ts'
 import { type ClusterState, isEncrypted, type MirrorRecord } from '../../../data/state.ts'
 import { type ChannelOffer, type Transfer, unwrap } from '../../../native.ts'
-import { expectNoLoss, interruptsCopy, startCopy } from '../../../state/documents/accepted-loss.ts'
+import { interruptsCopy, startCopy } from '../../../state/documents/accepted-loss.ts'
 import { canonicalName } from '../../../state/exports/held-names.ts'
 import { newKey } from '../../../state/keys.ts'
 import { memberIdentity, volumeById } from '../../../state/sites.ts'
@@ -114,7 +114,11 @@ export class Receiver {
     const { cluster } = this.#context
     await cluster.catchUp()
     if (mayLearnFrom(findByKey(await cluster.state(), key), theirs))
-      await cluster.change(stepOf({ key }, { step: 'meet', theirs }))
+      await cluster.change(state =>
+        mayLearnFrom(findByKey(state, key), theirs)
+          ? stepOf({ key }, { step: 'meet', theirs })
+          : [],
+      )
     return reportOf(await cluster.state(), key)
   }
 
@@ -125,8 +129,12 @@ export class Receiver {
    */
   async begin({ key, successor, ...request }: BeginRequest): Promise<BeginReply> {
     const { cluster } = this.#context
-    const { state, mirror } = await this.#unpaused(key)
-    if (request.from !== null && isAltered(state, mirror, request.from)) throw lossError(state)
+    const state = await cluster.state()
+    const mirror = findUnpaused(state, key)
+    const refuseAlteredBase = (now: ClusterState) => {
+      if (request.from !== null && isAltered(now, mirror, request.from)) throw lossError(now)
+    }
+    refuseAlteredBase(state)
     const usages = await readIndexUsage(cluster)
     for (const policy of new Set(mirror.volumes.map(id => volumeById(state, id).policy)))
       refuseFullIndex(state, policy, usages)
@@ -134,24 +142,26 @@ export class Receiver {
     if (!mirror.state.incoming) await this.#quota.check(state, mirror)
     // This comes first, so that every report with the new revision names the successor.
     if (successor) await recordPartner(cluster, mirror, successor)
-    let { revision } = request
-    const commands: Command[] = []
-    if (interruptsCopy(state, mirror.volumes)) {
-      commands.push(startCopy(state, mirror.volumes))
-      if (mirror.state.incoming) {
-        commands.push(stepOf(mirror, { step: 'begin', ...resetBefore(request) }))
-        revision++
+    const revision = await cluster.change(now => {
+      const current = findUnpaused(now, key)
+      refuseAlteredBase(now)
+      const isInterrupted = interruptsCopy(now, current.volumes)
+      const resets = isInterrupted && current.state.incoming ? [resetBefore(request)] : []
+      const begins = [...resets, { ...request, revision: request.revision + resets.length }]
+      const steps = begins.map(fields => stepOf(current, { step: 'begin', ...fields }))
+      return {
+        writes: [...(isInterrupted ? [startCopy(now, current.volumes)] : []), ...steps],
+        reply: () => request.revision + steps.length,
       }
-    }
-    await cluster.change([...commands, stepOf(mirror, { step: 'begin', ...request, revision })])
-    revision++
+    })
     const { overwrites, offsets } = incomingOf(findByKey(await cluster.state(), key), revision)
     return { revision, overwrites, offsets }
   }
 
   /** Offers the channel for the stream of one volume. */
   async open(receipt: Receipt, watch: CallerWatch): Promise<ChannelOffer> {
-    const { state, mirror } = await this.#unpaused(receipt.key)
+    const state = await this.#context.cluster.state()
+    const mirror = findUnpaused(state, receipt.key)
     incomingOf(mirror, receipt.revision)
     await this.#quota.check(state, mirror)
     return this.#channels.offer(watch, async transfer => {
@@ -172,11 +182,15 @@ export class Receiver {
     signal: AbortSignal,
   ): Promise<ReplicaReport> {
     const { cluster } = this.#context
-    const { state, mirror } = await this.#unpaused(key)
-    const { point } = incomingOf(mirror, revision)
-    if (interruptsCopy(state, mirror.volumes)) throw lossError(state)
-    const commit = stepOf(mirror, { step: 'commit', revision, name })
-    await cluster.change([expectNoLoss(state, mirror.volumes), commit])
+    const { mirror, point } = await cluster.change(state => {
+      const mirror = findUnpaused(state, key)
+      const { point } = incomingOf(mirror, revision)
+      if (interruptsCopy(state, mirror.volumes)) throw lossError(state)
+      return {
+        writes: stepOf(mirror, { step: 'commit', revision, name }),
+        reply: () => ({ mirror, point }),
+      }
+    })
     if (!(await awaitPoint(this.#context, mirror, point.id, signal))) throw supersededError()
     if (labels) await cluster.change(now => acceptLabels(now, findByKey(now, key), labels))
     return reportOf(await cluster.state(), key)
@@ -192,16 +206,6 @@ export class Receiver {
       if (mirror?.state.revision !== revision || mirror.settings.is_paused)
         stop.abort(supersededError())
     }
-  }
-
-  async #unpaused(key: string) {
-    await this.#context.cluster.catchUp()
-    const state = await this.#context.cluster.state()
-    const mirror = findByKey(state, key)
-    if (!mirror.settings.is_paused) return { state, mirror }
-    throw new ShoalError('busy', `the mirror is paused at cluster ${state.name}`, {
-      next: `there: shoal mirror set ${mirror.name} --no-pause`,
-    })
   }
 
   async #receive(
@@ -222,7 +226,7 @@ export class Receiver {
       throw new ShoalError('bad_request', 'the stream does not belong to the announced point')
     invariant(mirror.state.role === 'secondary', 'only a secondary receives a point')
     const advance = (offset: number | null) =>
-      cluster.change(stepOf(mirror, { step: 'advance', revision, index, offset }))
+      cluster.compareAndSet(stepOf(mirror, { step: 'advance', revision, index, offset }))
     let recorded = offsets[index] ?? 0
     const checkpoint = async () => {
       let offset = Math.min(transfer.position(), size)
@@ -231,7 +235,7 @@ export class Receiver {
       recorded = Math.max(recorded, offset)
     }
     await sessions.run(signal, async id => {
-      await cluster.change(
+      await cluster.compareAndSet(
         stepOf(mirror, { step: 'open', revision, index, export: jobExport(this.#context, id) }),
       )
       const receive = async () =>
@@ -256,6 +260,14 @@ function reportOf(state: ClusterState, key: string): ReplicaReport {
     encrypted: mirror.volumes.map(id => isEncrypted(volumeById(state, id))),
     takes_labels: true,
   }
+}
+
+function findUnpaused(state: ClusterState, key: string): MirrorRecord {
+  const mirror = findByKey(state, key)
+  if (!mirror.settings.is_paused) return mirror
+  throw new ShoalError('busy', `the mirror is paused at cluster ${state.name}`, {
+    next: `there: shoal mirror set ${mirror.name} --no-pause`,
+  })
 }
 
 function incomingOf({ state }: MirrorRecord, revision: number) {

@@ -49,25 +49,23 @@ export class Remotes {
         next: 'give https://HOST:PORT, with an IPv6 address in brackets',
       })
     }
-    const state = await cluster.state()
-    const existing = state.sites.remotes.find(one => one.name === name)
-    if (existing && !replace) {
+    const refuseTakenName = ({ sites }: ClusterState) => {
+      if (replace || sites.remotes.every(one => one.name !== name)) return
       throw new ShoalError('exists', `remote ${name} already exists`, {
         next: 'to change its addresses or its token, repeat the command with --replace',
       })
     }
+    refuseTakenName(await cluster.state())
     const { id } = await this.#reach(name, urls, token, ca)
-    const twin = state.sites.remotes.find(one => one.cluster === id && one.name !== name)
-    if (id === state.cluster_id || twin) {
-      throw new ShoalError(
-        'usage',
-        `${urls[0]} belongs to ${twin ? `remote ${twin.name}` : 'this cluster'}`,
-        {
-          next: 'give the address of a peer of another cluster',
-        },
-      )
-    }
-    return this.#save({ name, cluster: id, urls, ca }, token)
+    return this.#save({ name, cluster: id, urls, ca }, token, state => {
+      refuseTakenName(state)
+      const twin = state.sites.remotes.find(one => one.cluster === id && one.name !== name)
+      if (id !== state.cluster_id && !twin) return
+      const owner = twin ? `remote ${twin.name}` : 'this cluster'
+      throw new ShoalError('usage', `${urls[0]} belongs to ${owner}`, {
+        next: 'give the address of a peer of another cluster',
+      })
+    })
   }
 
   /**
@@ -79,7 +77,12 @@ export class Remotes {
     const remote = { ...findRemote(await this.#context.cluster.state(), name), ca }
     const token = await this.#tokenOf(remote)
     await this.connect(remote)
-    return this.#save(remote, token)
+    return this.#save(remote, token, state => {
+      if (findRemote(state, name).sealed === remote.sealed) return
+      throw new ShoalError('conflict', `remote ${name} was changed meanwhile`, {
+        next: 'repeat the command',
+      })
+    })
   }
 
   /** Returns the fields of `wanted` in which the remote `name` differs. @throws ShoalError `not_found`. */
@@ -93,11 +96,16 @@ export class Remotes {
     return [...(hasToken ? [] : ['token']), ...(hasCa ? [] : ['ca'])]
   }
 
-  async #save(remote: Omit<RemoteRecord, 'sealed'>, token: string): Promise<RemoteView> {
+  /** Stores a remote, provided that `check` passes at the commit. */
+  async #save(
+    remote: Omit<RemoteRecord, 'sealed'>,
+    token: string,
+    check: (state: ClusterState) => void,
+  ): Promise<RemoteView> {
     const { cluster, secrets } = this.#context
-    await secrets.store({ token }, sealed =>
-      cluster.change({ type: 'set_remote', remote: { ...remote, sealed } }),
-    )
+    const save = (sealed: string) =>
+      cluster.change(() => ({ type: 'set_remote', remote: { ...remote, sealed } }))
+    await cluster.provided(check, () => secrets.store({ token }, save))
     return remoteView(await cluster.state(), remote)
   }
 

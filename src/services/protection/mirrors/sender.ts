@@ -47,7 +47,10 @@ import { dueMsOf, findByKey, isAltered, mirrorPlacement, planSpans, pointName } 
 import { type Remotes, remoteOf } from './remotes.ts'
 
 /** Returns the command that applies a step to a mirror. */
-export function stepOf({ key }: Pick<MirrorRecord, 'key'>, change: MirrorStep): Command {
+export function stepOf<S extends MirrorStep>(
+  { key }: Pick<MirrorRecord, 'key'>,
+  change: S,
+): Command & { type: 'change_mirror'; change: S } {
   return { type: 'change_mirror', key, change }
 }
 
@@ -147,7 +150,11 @@ export class Sender {
 
   async #learn(key: string, { summary: theirs }: ReplicaReport): Promise<MirrorRecord> {
     if (mayLearnFrom((await this.#read(key)).mirror, theirs))
-      await this.#context.cluster.change(stepOf({ key }, { step: 'meet', theirs }))
+      await this.#context.cluster.change(state =>
+        mayLearnFrom(findByKey(state, key), theirs)
+          ? stepOf({ key }, { step: 'meet', theirs })
+          : [],
+      )
     return (await this.#read(key)).mirror
   }
 
@@ -164,7 +171,11 @@ export class Sender {
     const isUnreadable = this.#unreadable.get(key) === current.id && !mirror.state.is_diverged
     if (!isUnreadable && !isAltered(state, mirror, current.id)) return false
     await new LossRecorder(cluster).recordRecovery()
-    await cluster.change(stepOf(mirror, { step: 'abandon', drops_base: false }))
+    await cluster.change(now => {
+      const present = findByKey(now, key).state
+      const isSame = present.role === 'primary' && present.current?.id === current.id
+      return isSame ? stepOf(mirror, { step: 'abandon', drops_base: false }) : []
+    })
     return true
   }
 
@@ -188,8 +199,10 @@ export class Sender {
 
   async #cutPoint(mirror: MirrorRecord, signal: AbortSignal): Promise<void> {
     const { cluster } = this.#context
-    const { command } = await this.#planCut(mirror, pointName)
-    await awaitSealed(cluster, await cluster.change(command), signal)
+    const { decide } = await this.#planCut(mirror, pointName)
+    const applied = await cluster.change(decide)
+    if (!applied) throw changedError()
+    await awaitSealed(cluster, applied, signal)
   }
 
   /**
@@ -198,26 +211,29 @@ export class Sender {
    */
   async #cutDiverged(mirror: MirrorRecord, signal: AbortSignal): Promise<string | null> {
     const { cluster } = this.#context
-    const { id, command } = await this.#planCut(mirror, divergedName)
-    await cluster.change(state =>
-      findByKey(state, mirror.key).state.role === 'yielding' ? [command] : [],
-    )
+    const { id, decide } = await this.#planCut(mirror, divergedName)
+    await cluster.change(decide)
     return (await awaitPoint(this.#context, mirror, id, signal)) ? id : null
   }
 
-  /** Checks that the volumes can get a snapshot now, and returns the command that begins it. */
+  /** Returns a new point's ID, and the transaction that begins it unless this side has changed its role. */
   async #planCut(mirror: MirrorRecord, nameOf: typeof pointName) {
     const { cluster } = this.#context
-    const [state, usages] = await Promise.all([cluster.state(), readIndexUsage(cluster)])
-    for (const policy of new Set(mirror.volumes.map(id => volumeById(state, id).policy)))
-      refuseFullIndex(state, policy, usages)
-    for (const id of mirror.volumes) refuseIfReceiving(state, { id })
-    // A demoted side must finish its hand-over, although a change of key or policy is waiting.
-    if (mirror.state.role === 'primary')
-      for (const id of mirror.volumes) refuseIfConverting(state, volumeById(state, id))
+    const usages = await readIndexUsage(cluster)
     const id = newIdentity(systemRandom)
     const name = nameOf({ id, taken_ms: await cluster.nowMs() })
-    return { id, command: stepOf(mirror, { step: 'cut', id, name }) }
+    const decide = (state: ClusterState) => {
+      const { role } = findByKey(state, mirror.key).state
+      if (role !== mirror.state.role) return []
+      for (const policy of new Set(mirror.volumes.map(id => volumeById(state, id).policy)))
+        refuseFullIndex(state, policy, usages)
+      for (const id of mirror.volumes) refuseIfReceiving(state, { id })
+      // A demoted side must finish its hand-over, although a change of key or policy is waiting.
+      if (role === 'primary')
+        for (const id of mirror.volumes) refuseIfConverting(state, volumeById(state, id))
+      return stepOf(mirror, { step: 'cut', id, name })
+    }
+    return { id, decide }
   }
 
   /** Sends the current point, and returns the receiver's report after its commit. */
@@ -346,7 +362,14 @@ export class Sender {
       input: JSON.stringify({ name: mirror.name }),
     })
     await history.begin(request)
-    await history.recordOutcome(request, () => cluster.change(stepOf(mirror, { step: 'resync' })))
+    await history.recordOutcome(request, () =>
+      cluster.change(state => {
+        const now = findByKey(state, mirror.key)
+        const isSame = now.state.role === 'primary' && now.state.term === mirror.state.term
+        if (!isSame || !now.settings.auto_yield) throw changedError()
+        return stepOf(mirror, { step: 'resync' })
+      }),
+    )
   }
 
   async #isUnwritten(mirror: MirrorRecord, base: string, signal: AbortSignal): Promise<boolean> {
@@ -392,8 +415,16 @@ export class Sender {
         return
     }
     const snapshots = spans.map(({ volume, to }): [number, number] => [volume.id, to.id])
-    await this.#context.cluster.change({ type: 'delete_snapshots', snapshots })
+    await this.#context.cluster.change(now => {
+      // They are only redundant while the point that they equal is kept.
+      const isSameBase = findByKey(now, mirror.key).state.base?.id === mirror.state.base!.id
+      return isSameBase ? { type: 'delete_snapshots', snapshots } : []
+    })
   }
+}
+
+function changedError(): ShoalError {
+  return new ShoalError('conflict', 'the mirror was changed meanwhile')
 }
 
 /**

@@ -1,6 +1,7 @@
 // Decides which snapshots the schedules take and delete, as a pure function of the cluster state and
 // the time. `ScheduleRunner` carries the plan out.
 
+import { isDeepStrictEqual } from 'node:util'
 import { nextPeriodMs, periodAt } from '../../../common/calendar.ts'
 import { keptSnapshots } from '../../../common/retention.ts'
 import { isMarkedIncomplete } from '../../../common/unfinished-imports.ts'
@@ -11,11 +12,13 @@ import type {
   SnapshotRecord,
   VolumeRecord,
 } from '../../../data/state.ts'
+import { isActive } from '../../../data/state.ts'
 import { backupJobs, queueOfJob, unfinishedSnapshots } from '../../../state/backup-queue.ts'
 import { waitingVolumes } from '../../../state/documents/pending-conversions.ts'
 import { precedesStep } from '../../../state/documents/time-steps.ts'
 import { isTransferExport } from '../../../state/exports/transfer-exports.ts'
 import { isLocked } from '../../../state/locks.ts'
+import { volumeWithId } from '../../../state/lookups.ts'
 import { backupTimeMs } from '../../../state/schedules/coverage.ts'
 import { snapshotTerms, type Term } from '../../../state/schedules/obligations.ts'
 import {
@@ -23,9 +26,12 @@ import {
   hasTaken,
   type NamedSchedule,
   obstacleOf,
+  protectableVolumes,
   recordedName,
   scheduleKey,
   scheduleProgress,
+  schedulesOf,
+  selectedVolumes,
   snapshotsBy,
   unitsOf,
 } from '../../../state/schedules/records.ts'
@@ -92,11 +98,7 @@ export function planSchedules(state: ClusterState, nowMs: number): SchedulePlan 
         plan.captures.push({ key, schedule, volumes, freezer })
       }
       if (state.clock.suspended_ms !== null) continue
-      const surplus =
-        target === null
-          ? surplusSnapshots(schedule, volumes, owedBy(state, schedule, volumes))
-          : supersededSnapshots(state, schedule, volumes.map(jobOf))
-      const deletion = surplus.flatMap((own, at) =>
+      const deletion = surplusOf(state, schedule, volumes, jobOf).flatMap((own, at) =>
         own.filter(mayDelete).map((one): [number, number] => [volumes[at]!.id, one.id]),
       )
       if (deletion.length > 0) plan.deletions.push(deletion)
@@ -104,6 +106,56 @@ export function planSchedules(state: ClusterState, nowMs: number): SchedulePlan 
     plan.nextMs = Math.min(plan.nextMs, nextPeriodMs(schedule, nowMs))
   }
   return plan
+}
+
+/** Returns those snapshots of a planned deletion that are still surplus. It reads only their schedules. */
+export function confirmDeletion(
+  state: ClusterState,
+  planned: [number, number][],
+): [number, number][] {
+  const first = volumeWithId(state, planned[0]![0])
+  if (
+    !first ||
+    state.clock.suspended_ms !== null ||
+    protectableVolumes(state, [first]).length === 0
+  )
+    return []
+  const surplus = schedulesOf(state, first)
+    .filter(schedule =>
+      first.tree.snapshots.some(one => one.id === planned[0]![1] && hasTaken(schedule, one)),
+    )
+    .flatMap(schedule => {
+      const jobs = schedule.target === null ? [] : backupJobs(state)
+      const jobOf = ({ id }: VolumeRecord) =>
+        jobs.find(job => job.volume === id && job.target === schedule.target)
+      const volumes = schedule.group ? selectedVolumes(state, schedule) : [first]
+      return surplusOf(state, schedule, volumes, jobOf).flat()
+    })
+  return planned.filter(([, id]) => surplus.some(one => one.id === id))
+}
+
+/** Returns whether the schedule of a capture is unchanged, and still selects its volumes. */
+export function isStillWanted(state: ClusterState, { schedule, volumes }: Capture): boolean {
+  return volumes.every(({ id }) => {
+    const volume = volumeWithId(state, id)
+    return (
+      volume &&
+      isActive(volume) &&
+      schedulesOf(state, volume).some(one => isDeepStrictEqual(one, schedule))
+    )
+  })
+}
+
+/** Returns the snapshots that a schedule no longer needs, for each of the volumes of one capture. */
+function surplusOf(
+  state: ClusterState,
+  schedule: NamedSchedule,
+  volumes: readonly VolumeRecord[],
+  jobOf: (volume: VolumeRecord) => BackupJobRecord | undefined,
+): SnapshotRecord[][] {
+  return schedule.target === null
+    ? surplusSnapshots(schedule, volumes, owedBy(state, schedule, volumes))
+    : supersededSnapshots(state, schedule, volumes.map(jobOf))
 }
 
 /** Returns for how many ms the snapshots of a capture are locked, or null. */

@@ -24,7 +24,7 @@ import { type Alongside, beginSnapshots, newIdentity } from '../../volume/snapsh
 import { readIndexUsage, refuseFullIndex } from '../../volume/snapshots/space.ts'
 import { newBackupName, newBackups } from '../backups/writing/queue.ts'
 import type { SiteContext } from '../jobs/job.ts'
-import { type Capture, lockOf, planSchedules } from './plan.ts'
+import { type Capture, confirmDeletion, isStillWanted, lockOf, planSchedules } from './plan.ts'
 
 const passGapMs = { min: 500, max: 60_000 }
 /**
@@ -137,11 +137,14 @@ export class ScheduleRunner {
     })
   }
 
-  async #delete(snapshots: [number, number][]): Promise<void> {
+  async #delete(planned: [number, number][]): Promise<void> {
     try {
-      await this.#context.cluster.change({ type: 'delete_snapshots', snapshots })
+      await this.#context.cluster.change(state => {
+        const snapshots = confirmDeletion(state, planned)
+        return snapshots.length > 0 ? { type: 'delete_snapshots', snapshots } : []
+      })
     } catch (thrown) {
-      // A rejection means that the plan was stale.
+      // A snapshot has been attached since the plan was made.
       if (!(thrown instanceof ShoalError && thrown.data?.code !== undefined)) throw thrown
     }
   }
@@ -152,8 +155,9 @@ export class ScheduleRunner {
     this.#running.add(key)
     try {
       const error = await taken.then(() => null, toShoalError)
-      // Another snapshot of one of the volumes came first, and the next pass decides again.
-      if (error?.data?.code === 'in_use' || this.#stop.signal.aborted) return
+      // Another snapshot or a change of the schedule came first, and the next pass decides again.
+      const isOvertaken = error?.data?.code === 'in_use' || error?.data?.is_outdated
+      if (isOvertaken || this.#stop.signal.aborted) return
       // The backoff also applies if the record fails, because a group is then due again.
       waiting.retryMs = this.#context.clock.monotonicMs() + backoff.delayMs(++waiting.failures)
       await this.#record(capture, nowMs, error && describe(error), error ? null : await taken)
@@ -171,13 +175,14 @@ export class ScheduleRunner {
   }
 
   /** Takes the snapshots. Returns why they were taken without the freeze that is wanted, or null. */
-  async #capture(
-    state: ClusterState,
-    { schedule, volumes }: Capture,
-    nowMs: number,
-  ): Promise<string | null> {
+  async #capture(state: ClusterState, capture: Capture, nowMs: number): Promise<string | null> {
+    const { schedule, volumes } = capture
     const { cluster, snapshots, selfId } = this.#context
-    const { name, labels, alongside } = snapshotOf({ schedule, volumes }, nowMs, selfId()!)
+    const { name, labels, alongside: queue } = snapshotOf(capture, nowMs, selfId()!)
+    const alongside: Alongside = (now, begun) => {
+      if (isStillWanted(now, capture)) return queue?.(now, begun) ?? []
+      throw new ShoalError('conflict', 'the schedule has changed', { data: { is_outdated: true } })
+    }
     // The limits on snapshot space never stop a backup.
     if (schedule.target === null)
       for (const volume of volumes) refuseScheduledSnapshot(state, volume)

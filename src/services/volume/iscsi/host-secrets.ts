@@ -50,7 +50,14 @@ export class SecretCopies {
         if (!secrets) continue
         const copy = { peer, sealed: await this.seal(sealing_key, secrets) }
         const { name, chap } = host
-        await this.#cluster.change({ type: 'add_host_secrets', name, id: chap!.id, copy })
+        await this.#cluster.change(now => {
+          const current = now.iscsi.hosts.find(
+            one => one.name === name && one.chap?.id === chap!.id,
+          )
+          const isVerifier =
+            current && verifiersOf(now, current).some(one => one.sealing_key === sealing_key)
+          return isVerifier ? { type: 'add_host_secrets', name, id: chap!.id, copy } : []
+        })
         holders.add(peer)
       }
     }

@@ -71,7 +71,11 @@ export async function setPortal(cluster: ClusterPort, name: string, text: string
   const report = (await cluster.until(waitMs, current)) ?? null
   if (!report?.error) return portalView(before, { peer: peer.id, address, report })
   const previous = portalOf(before, peer.id)?.address ?? null
-  await cluster.change({ type: 'set_portal', peer: peer.id, address: previous })
+  await cluster.change(state =>
+    portalOf(state, peer.id)?.address === address
+      ? { type: 'set_portal', peer: peer.id, address: previous }
+      : [],
+  )
   throw new ShoalError('busy', `${name} cannot listen on ${address}`, {
     why: report.error,
     next: `choose an address of ${name} with a free port, or stop the program that uses the port`,

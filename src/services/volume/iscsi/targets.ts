@@ -251,7 +251,23 @@ export async function showTarget(cluster: ClusterPort, name: string): Promise<Ta
  *   `busy` if it is to be disabled while initiators are logged in.
  */
 export async function setTarget(cluster: ClusterPort, name: string, change: TargetChange) {
-  const state = await cluster.state()
+  const { target, command } = planUpdate(await cluster.state(), name, change)
+  const { volume, grant, revoke } = command
+  if (change.enabled === false && !change.force) await refuseIfInUse(cluster, name)
+  if (change.enabled === false && target.is_enabled) await noteDisabledTarget(cluster, volume)
+  const admitted = writersOf(grant).filter(host => !target.access.some(one => one.host === host))
+  if (!change.reuse_name) await new OpenLogins(cluster).refuse({ id: volume, name }, admitted)
+  const isOrderly =
+    change.enabled === false && !change.force && (await new OpenLogins(cluster).areClosed(target))
+  const apply = () => cluster.change(state => planUpdate(state, name, change).command)
+  await switchExport(cluster, target, change, apply, isOrderly)
+  const losesAccess = ({ host, read_only }: HostAccess) =>
+    revoke.includes(host) || (!read_only && change.read_only_hosts.includes(host))
+  if (target.access.some(losesAccess)) await sleep(revocationMs)
+  return untilServed(cluster, name)
+}
+
+function planUpdate(state: ClusterState, name: string, change: TargetChange) {
   const target = findTarget(state, name)
   const add_peers = change.add_peers.map(peer => gatewayNamed(state, peer))
   const remove_peers = change.remove_peers.map(peer => findPeer(state, peer).id)
@@ -261,23 +277,12 @@ export async function setTarget(cluster: ClusterPort, name: string, change: Targ
       next: `add one with --add-peer PEER, or add --disable --force until there is one; or end the export: shoal export delete ${name}`,
     })
   }
-  if (change.enabled === false && !change.force) await refuseIfInUse(cluster, name)
   const grant = accessOf(state, change)
   const revoke = change.remove_hosts.map(host => findHost(state, host).name)
   const { volume } = target
   const fields = { volume, add_peers, remove_peers, grant, revoke, is_enabled: change.enabled }
   if (change.enabled && !change.reuse_name) refuseIfRecovered(state, target, name)
-  if (change.enabled === false && target.is_enabled) await noteDisabledTarget(cluster, volume)
-  const admitted = writersOf(grant).filter(host => !target.access.some(one => one.host === host))
-  if (!change.reuse_name) await new OpenLogins(cluster).refuse({ id: volume, name }, admitted)
-  const isOrderly =
-    change.enabled === false && !change.force && (await new OpenLogins(cluster).areClosed(target))
-  const apply = () => cluster.change({ type: 'update_target', ...fields })
-  await switchExport(cluster, target, change, apply, isOrderly)
-  const losesAccess = ({ host, read_only }: HostAccess) =>
-    revoke.includes(host) || (!read_only && change.read_only_hosts.includes(host))
-  if (target.access.some(losesAccess)) await sleep(revocationMs)
-  return untilServed(cluster, name)
+  return { target, command: { type: 'update_target', ...fields } as const }
 }
 
 function refuseIfRecovered(state: ClusterState, target: IscsiTarget, name: string): void {
@@ -313,7 +318,12 @@ export async function deleteTarget(cluster: ClusterPort, target: IscsiTarget, fo
     await holdName(cluster, { kind: 'iscsi', name, owner: volume })
     await markAwaited(cluster, volume, name)
   }
-  await cluster.change({ type: 'delete_target', volume })
+  await cluster.change(state => {
+    if (targetOf(state, volume)?.id === target.id) return { type: 'delete_target', volume }
+    throw new ShoalError('not_found', `export ${target.id} does not exist`, {
+      next: 'list the exports: shoal export list',
+    })
+  })
   if (!mayBeAwaited) await clearAwaited(cluster, volume, name)
 }
 

@@ -8,8 +8,8 @@ import { ShoalError } from '../../../common/errors.ts'
 import type { Random } from '../../../common/random.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { CommandOf } from '../../../data/command.ts'
-import { type ClusterState, headPeer, peerName } from '../../../data/state.ts'
-import type { Write } from '../../../data/transaction.ts'
+import { type ClusterState, headPeer, peerName, snapshotsOf } from '../../../data/state.ts'
+import type { Decide, Write, Writes } from '../../../data/transaction.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
 
 /**
@@ -35,8 +35,21 @@ export type Alongside = (state: ClusterState, snapshots: Begin['snapshots']) => 
 
 /** Begins snapshots, without waiting for them. */
 export function beginSnapshots(cluster: ClusterPort, command: Begin, alongside?: Alongside) {
-  if (!alongside) return cluster.change(command)
-  return cluster.change(state => [command, ...alongside(state, command.snapshots)])
+  return cluster.change(state => [command, ...(alongside?.(state, command.snapshots) ?? [])])
+}
+
+/** Returns the transaction that aborts a group of snapshots, unless it has ended. */
+export function abortIfPending(group: number): Decide<Writes> {
+  return state => (isPending(state, group) ? { type: 'abort_snapshots', group } : [])
+}
+
+/** Returns the transaction that deletes a snapshot, unless it is gone. */
+export function deleteIfPresent(volume: number, snapshot: number): Decide<Writes> {
+  return state => {
+    const record = volumeWithId(state, volume)
+    const isPresent = record && snapshotsOf(record).some(one => one.id === snapshot)
+    return isPresent ? { type: 'delete_snapshots', snapshots: [[volume, snapshot]] } : []
+  }
 }
 
 /** Draws the identity of a new snapshot: 128 bits, which no other snapshot in any cluster has. */
@@ -65,7 +78,7 @@ export async function cutGroup(
       await cluster.until(endMs - clock.monotonicMs(), hasEnded)
       const last = await cluster.state()
       why = describeDelay(last, group)
-      if (isPending(last, group)) await cluster.change({ type: 'abort_snapshots', group })
+      if (isPending(last, group)) await cluster.change(abortIfPending(group))
       // The group may have been sealed just before the abort.
       if (isSealed(await cluster.state(), command, group)) return group
     }

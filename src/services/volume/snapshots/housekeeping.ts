@@ -1,6 +1,6 @@
 // Decides which snapshots have expired or were abandoned, as a pure function of the cluster state and the
-// time. The leader's `SnapshotExpiry` proposes the result. A stale plan is harmless: the cluster rejects
-// the deletion of a locked or attached snapshot.
+// time. The leader's `SnapshotExpiry` proposes the result. It plans each chosen volume again within
+// the transaction.
 
 import { mutant } from '../../../common/mutants.ts'
 import { keptPoints } from '../../../common/retention.ts'
@@ -36,18 +36,23 @@ export interface Housekeeping {
   nextMs: number
 }
 
-/** Returns the work that is due at the cluster time `nowMs`. Nothing expires while expiry is suspended. */
-export function planHousekeeping(state: ClusterState, nowMs: number): Housekeeping {
+/**
+ * Returns the work that is due at the cluster time `nowMs`, for the volumes `among`. Nothing expires while
+ * expiry is suspended.
+ */
+export function planHousekeeping(
+  state: ClusterState,
+  nowMs: number,
+  among = snapshottedVolumes(state),
+): Housekeeping {
   const plan: Housekeeping = { expire: [], abort: [], nextMs: Infinity }
   const attached = new Set(
     state.readers.filter(one => one.attachments.length > 0).map(r => r.parent?.snapshot),
   )
   const held = heldSnapshots(state)
-  for (const key of retainedPoints(state)) held.add(key)
+  for (const key of retainedPoints(state, among)) held.add(key)
   for (const key of pointsKeptAfterPromotion(state, nowMs)) held.add(key)
-  for (const volume of snapshottedVolumes(state).filter(
-    one => isActive(one) || hasKeptSnapshots(one),
-  )) {
+  for (const volume of among.filter(one => isActive(one) || hasKeptSnapshots(one))) {
     const pending = volume.tree.snapshots.find(one => one.state === 'pending')
     // A scheduled snapshot waits for its head. Each new attempt would add a layer that nothing can merge.
     const isAbandoned = pending?.schedule_ms === null && nowMs >= pending.created_ms + overdueMs
@@ -67,9 +72,11 @@ export function planHousekeeping(state: ClusterState, nowMs: number): Housekeepi
  * Returns `VOLUME_ID/IDENTITY` for each snapshot that the retention of a secondary keeps beyond its
  * expiry.
  */
-function retainedPoints(state: ClusterState): string[] {
+function retainedPoints(state: ClusterState, among: readonly VolumeRecord[]): string[] {
   if (mutant('PointsExpireByAge')) return []
+  const ids = new Set(among.map(one => one.id))
   return state.sites.mirrors.flatMap(mirror => {
+    if (!mirror.volumes.some(id => ids.has(id))) return []
     const points = pointSnapshots(volumeById(state, mirror.volumes[0]!)).filter(
       one => one.expires_ms !== null,
     )

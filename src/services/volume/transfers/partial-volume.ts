@@ -10,7 +10,7 @@ import type { Command } from '../../../data/command.ts'
 import { type ClusterState, snapshotsOf, type VolumeRecord } from '../../../data/state.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
 import { unmark } from '../../../state/incomplete.ts'
-import { cutGroup, newIdentity } from '../snapshots/cut.ts'
+import { cutGroup, deleteIfPresent, newIdentity } from '../snapshots/cut.ts'
 
 /** A failure to take the snapshot discards a whole import or stream, so it is worth a long wait. */
 export const cutTimeoutMs = 120_000
@@ -22,8 +22,7 @@ export async function snapshotImport(
   name: string,
 ): Promise<void> {
   const earlier = snapshotsOf(volume).find(one => one.name === name)
-  if (earlier)
-    await cluster.change({ type: 'delete_snapshots', snapshots: [[volume.id, earlier.id]] })
+  if (earlier) await cluster.change(deleteIfPresent(volume.id, earlier.id))
   const snapshots = [{ volume: volume.id, name, identity: newIdentity(random) }]
   await cutGroup(
     cluster,

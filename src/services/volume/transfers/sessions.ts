@@ -156,7 +156,7 @@ export class Sessions {
   async exportSnapshot(id: string, volume: number, snapshot: number): Promise<void> {
     const peer = this.#init.selfId()!
     for (let attempt = 1; ; attempt++) {
-      await this.#cluster.change({ type: 'open_snapshot', volume, snapshot, peer })
+      await this.#cluster.change(() => ({ type: 'open_snapshot', volume, snapshot, peer }))
       const { readers } = await this.#cluster.state()
       const reader = readers.find(one => one.reader === peer && one.parent?.snapshot === snapshot)
       if (reader && (await unlessNotFound(this.export(id, reader.id))) !== undefined) return

@@ -307,7 +307,7 @@ export class Transfers {
     if (target.size > locked.size_bytes) await this.#init.volumes.resize(volume.name, target.size)
     await this.#ownedVolume(id, lock)
     const armed = await this.sessions.export(id, volume.id, { base: base.id, to: target.to })
-    await this.#cluster.change({ type: 'delete_export', export: lock })
+    await this.#cluster.change(() => ({ type: 'delete_export', export: lock }))
     return armed
   }
 

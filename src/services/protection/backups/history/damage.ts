@@ -38,13 +38,20 @@ export class DamageLog {
     const backup = { target: this.#archive.name, volume, chain, sequence }
     if (!(await this.#exists(backup))) return
     await this.#archive.notes.add(backup, note).catch(() => undefined)
-    const state = await this.#cluster.state()
-    if (this.#isRecorded(state, backup)) return
-    await this.#cluster.change({ type: 'mark_backup', backup, is_damaged: true }).catch(thrown => {
+    if (this.#isRecorded(await this.#cluster.state(), backup)) return
+    await this.#mark(backup, true).catch(thrown => {
       // A full list has raised the alert already.
       if (thrown.data?.code !== 'limit') throw thrown
     })
     await this.#reportDependents(backup)
+  }
+
+  async #mark(backup: DamagedBackup, is_damaged: boolean): Promise<void> {
+    await this.#cluster.change(state =>
+      this.#isRecorded(state, backup) === is_damaged
+        ? []
+        : { type: 'mark_backup', backup, is_damaged },
+    )
   }
 
   /** Names the clones whose backups are damaged too, because they build on this one. */
@@ -78,7 +85,7 @@ export class DamageLog {
     if (notes.includes('damaged'))
       await this.#archive.notes.remove(backup, text => text === 'damaged').catch(() => undefined)
     if (!notes.includes('differs') && this.#isRecorded(await this.#cluster.state(), backup))
-      await this.#cluster.change({ type: 'mark_backup', backup, is_damaged: false })
+      await this.#mark(backup, false)
   }
 
   /** Returns whether damage has been recorded for the backup itself. */
@@ -110,7 +117,7 @@ export class DamageLog {
     if (mutant('DamageOutlivesDeletion')) return
     for (const backup of damagedIn(await this.#cluster.state(), this.#archive.name))
       if (!listed.some(one => isFrom(one, backup)) && !(await this.#exists(backup)))
-        await this.#cluster.change({ type: 'mark_backup', backup, is_damaged: false })
+        await this.#mark(backup, false)
   }
 
   /**

@@ -1,8 +1,10 @@
 // Finds out whether a target still has the newest backup that the cluster has written to it. A target lists
 // only what it has, so after an expiry rule or an intruder has removed backups, the rest looks intact.
+
 import { ShoalError } from '../../../../common/errors.ts'
 import type { ClusterPort } from '../../../../data/cluster-port.ts'
 import { type BackupJobRecord, type ClusterState, isActive } from '../../../../data/state.ts'
+import type { Write } from '../../../../data/transaction.ts'
 import { deletedBases } from '../../../../state/documents/backup-records.ts'
 import { backupSchedulesIn, scheduleProgress } from '../../../../state/schedules/records.ts'
 import { reservedVolumes, volumeById } from '../../../../state/sites.ts'
@@ -62,27 +64,29 @@ export class NewestBackups {
    */
   async forget(identities: ReadonlySet<string | undefined>): Promise<void> {
     const target = this.#archive.name
-    const state = await this.#cluster.state()
-    for (const job of state.sites.backups) {
-      const { volume, base } = job
-      const isLast = job.target === target && base && identities.has(base.identity)
-      if (!isLast) continue
-      if (!isActive(volumeById(state, volume))) {
-        const key = `${target}/${volume}`
-        await this.#cluster.change(deletedBases.edit(key, () => base.identity, volume))
-        continue
-      }
-      await this.#cluster.change({
-        type: 'change_backup',
-        volume,
-        target,
-        change: { step: 'release' },
+    const lastIn = ({ sites }: ClusterState) =>
+      sites.backups.filter(
+        job => job.target === target && job.base && identities.has(job.base.identity),
+      )
+    for (const { volume } of lastIn(await this.#cluster.state())) {
+      await this.#cluster.change(state => {
+        const job = lastIn(state).find(one => one.volume === volume)
+        return job ? forgettingWrites(state, job) : []
       })
-      // A group is captured again as a whole.
-      for (const { name, group } of backupSchedulesIn(state)(job))
-        if (group) await this.#cluster.change(scheduleProgress.edit(name, () => undefined))
     }
   }
+}
+
+function forgettingWrites(state: ClusterState, job: BackupJobRecord): Write[] {
+  const { volume, target, base } = job
+  if (!isActive(volumeById(state, volume)))
+    return [deletedBases.write(state, `${target}/${volume}`, base!.identity, volume)]
+  // A group is captured again as a whole.
+  const groups = backupSchedulesIn(state)(job).filter(one => one.group)
+  return [
+    { type: 'change_backup', volume, target, change: { step: 'release' } },
+    ...groups.map(({ name }) => scheduleProgress.write(state, name, undefined)),
+  ]
 }
 
 /**
