@@ -33,9 +33,7 @@ import type { Replacements } from '../services/cluster/replacement/replacements.
 import type { ClusterChanges } from '../services/cluster/settings.ts'
 import type { Stats } from '../services/cluster/stats/stats.ts'
 import type { Movement } from '../services/cluster/tasks/movement.ts'
-import type { RecordedTasks } from '../services/cluster/tasks/recorded-tasks.ts'
 import type { TaskControl } from '../services/cluster/tasks/task-control.ts'
-import type { TaskView } from '../services/cluster/tasks/task-view.ts'
 import type { PeerView } from '../services/cluster/views.ts'
 import type { Check } from '../services/doctor/check.ts'
 import type { FloatingOperations } from '../services/failover/operations/operations.ts'
@@ -53,7 +51,8 @@ import type { UserTokens } from '../services/remote-api/sign-in/user-tokens.ts'
 import type { TokenWatch } from '../services/remote-api/token-watch.ts'
 import type { ApiTokens } from '../services/remote-api/tokens.ts'
 import type { SiteServices } from '../services/sites.ts'
-import type { TaskRunner } from '../services/tasks/task-runner.ts'
+import type { RecordedTasks } from '../services/tasks/recorded-tasks.ts'
+import type { TaskView } from '../services/tasks/task-view.ts'
 import type { Bench } from '../services/volume/bench.ts'
 import type { Clones } from '../services/volume/clones.ts'
 import type { Compression } from '../services/volume/compression.ts'
@@ -167,7 +166,6 @@ export interface Services extends FloatingOperations {
   tasks: () => Promise<TaskView[]>
   taskControl: TaskControl
   recordedTasks: RecordedTasks
-  taskRunner: TaskRunner
   diskReplacements: DiskReplacements
   imports: Imports
   map: () => Promise<object>
@@ -190,4 +188,8 @@ export interface Services extends FloatingOperations {
   isReady: () => boolean
   /** Calls `call` after every state change. The returned function unsubscribes. */
   onChange: (call: () => void) => () => void
+}
+
+declare module '../services/tasks/task-kind.ts' {
+  interface TaskServices extends Services {}
 }

@@ -43,6 +43,7 @@ export const mutants = {
   TaskUnfenced: 'a step commits although its task has been cancelled or has moved',
   TaskStaysOnDeadPeer: 'no other peer continues the task of a peer that is down',
   TaskLeaseNeverLapses: 'a task stays with a peer whose control process hangs',
+  TaskWritesToSuccessor: 'a restore that has hung writes to the export of a client',
   TaskOutlivesProject: 'a project is deleted while a task writes into it',
   TaskDeletesUploaded: 'a cancellation deletes the parts of a backup whose manifest is on its way',
   TaskReleasesMember: 'a volume of a group can be used before the others are restored',

@@ -10,6 +10,7 @@ import type { ClusterPort } from '../data/cluster-port.ts'
 import { watchDiskErrors } from '../disk/error-totals.ts'
 import { DiskWiper } from '../disk/wiper.ts'
 import { AlertDispatcher } from '../services/monitoring/alerts/dispatcher.ts'
+import { TaskRunner } from '../services/tasks/task-runner.ts'
 import { nextJoinCountStep } from '../state/documents/join-counts.ts'
 import { watchClients } from './client-watch.ts'
 import { watchHosts } from './host-watch.ts'
@@ -65,8 +66,13 @@ export function startClusterLoops(init: ClusterLoopsInit): void {
     on: 'leader',
     decide: nextJoinCountStep,
   })
-  services.sites.start(log, loops)
-  services.taskRunner.start(log)
+  services.sites.start(loops)
+  new TaskRunner({
+    ...init,
+    selfId: () => peer.peerId,
+    kinds: services.recordedTasks.kinds,
+    recurringJobs: state => services.sites.recurringJobs(state),
+  })
 }
 
 /** Starts the loops that measure and record, send the alerts, and pass secrets on. */

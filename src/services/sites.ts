@@ -2,14 +2,15 @@
 // and backups to object storage. The named schedules are here too, because they start backups,
 // and so is the tie-breaker, which uses the same kinds of storage.
 
-import type { Log } from '../common/log.ts'
 import type { Loops } from '../common/loop.ts'
+import type { ClusterState } from '../data/state.ts'
 import { BackupExports, type BackupSockets } from './protection/backup-exports/backup-exports.ts'
 import { Backups } from './protection/backups/backups.ts'
 import { GroupRestores } from './protection/backups/group-restores.ts'
 import { GroupRollbacks } from './protection/backups/group-rollbacks.ts'
 import { Restores } from './protection/backups/restores.ts'
 import { ClusterRestores } from './protection/backups/restoring/cluster-restores.ts'
+import { taskOfRestore } from './protection/backups/restoring/restore-task.ts'
 import { Restorer } from './protection/backups/restoring/restorer.ts'
 import { TestRestores } from './protection/backups/restoring/test-restores.ts'
 import { StoredBackups } from './protection/backups/stored-backups.ts'
@@ -21,7 +22,6 @@ import { BackupWriter } from './protection/backups/writing/backup-writer.ts'
 import { LeftoverRemover } from './protection/backups/writing/leftovers.ts'
 import { Channels } from './protection/jobs/channels.ts'
 import type { SiteContext } from './protection/jobs/job.ts'
-import { JobRunner } from './protection/jobs/job-runner.ts'
 import { TransferChannels } from './protection/jobs/transfer-channels.ts'
 import { Adoptions } from './protection/mirrors/adoptions.ts'
 import { Mirrors } from './protection/mirrors/mirrors.ts'
@@ -33,6 +33,7 @@ import { NamedSchedules } from './protection/schedules/named-schedules.ts'
 import { Obligations } from './protection/schedules/obligations.ts'
 import { ScheduleRunner } from './protection/schedules/runner.ts'
 import { ProtectionTasks } from './protection/tasks.ts'
+import type { Job } from './tasks/job.ts'
 import { TieBreaker } from './tie-breaker/tie-breaker.ts'
 
 /**
@@ -61,7 +62,9 @@ export class SiteServices {
   readonly obligations: Obligations
   readonly tasks: ProtectionTasks
   readonly tieBreaker: TieBreaker
-  readonly #runner: JobRunner
+  readonly writer: BackupWriter
+  readonly restorer: Restorer
+  readonly #planners: { jobs: (state: ClusterState) => Job[] }[]
   readonly #scheduleRunner: ScheduleRunner
 
   constructor(
@@ -95,21 +98,28 @@ export class SiteServices {
     this.tasks = new ProtectionTasks(context, this.backups, this.clusterRestores)
     this.tieBreaker = new TieBreaker(context, context)
     this.#scheduleRunner = new ScheduleRunner(context)
-    const planners = [
+    this.writer = new BackupWriter(context, this.targets)
+    this.restorer = new Restorer(context, this.targets)
+    this.#planners = [
       new Sender(context, this.remotes),
-      new BackupWriter(context, this.targets),
       new LeftoverRemover(context, this.targets),
-      new Restorer(context, this.targets),
       this.verifier,
       this.upkeep,
       this.clusterRestores,
     ]
-    this.#runner = new JobRunner(context, state => planners.flatMap(one => one.jobs(state)))
   }
 
-  /** Lets this peer run jobs. */
-  start(log: Log, loops: Loops): void {
-    this.#runner.start(log, loops)
+  /** Returns the jobs that belong to no step of a task. */
+  recurringJobs(state: ClusterState): Job[] {
+    const restores = state.sites.restores.filter(one => !taskOfRestore(state, one))
+    return [
+      ...this.#planners.flatMap(one => one.jobs(state)),
+      ...this.restorer.jobs(state, restores),
+    ]
+  }
+
+  /** Starts the loops of these services. */
+  start(loops: Loops): void {
     this.#scheduleRunner.start(loops)
     this.obligations.start(loops)
     this.tieBreaker.start(loops)

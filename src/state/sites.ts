@@ -16,6 +16,7 @@ import {
   type VolumeRecord,
 } from '../data/state.ts'
 import { defaultVerifications } from './documents/backup-records.ts'
+import { hasLapsed } from './documents/runner-leases.ts'
 import { volumeWithId } from './lookups.ts'
 
 /** The time that a job may exceed two intervals before it counts as late. */
@@ -77,14 +78,17 @@ export function hasUnacceptedGaps({ sites }: ClusterState, volume: number): bool
 /**
  * Returns the peer that runs a job: one of the voters that are up, because only they can decrypt
  * credentials. Rendezvous hashing moves only the jobs of a peer that fails or returns. An excluded peer
- * may reach no current replica, and is avoided.
+ * may reach no current replica, and is avoided, as is one whose lease has lapsed.
  */
 export function runnerOf(state: ClusterState, job: string): number | null {
   const up = state.peers.filter(peer => state.voters.includes(peer.id) && peer.state !== 'down')
   const preferred = up.filter(peer => !peer.witness && peer.state === 'in')
   const included = preferred.filter(peer => !isExcluded(state, peer.id))
   const score = (id: number) => createHash('sha256').update(`${job}/${id}`).digest().readUInt32BE()
-  const ids = ([included, preferred].find(peers => peers.length > 0) ?? up).map(peer => peer.id)
+  const working = [included, preferred].map(all => all.filter(one => !hasLapsed(state, one.id)))
+  const ids = ([...working, included, preferred].find(peers => peers.length > 0) ?? up).map(
+    peer => peer.id,
+  )
   return ids.map(id => [score(id), id] as const).sort((a, b) => b[0] - a[0])[0]?.[1] ?? null
 }
 

@@ -37,7 +37,7 @@ const allowedImports: Record<string, readonly string[]> = {
     'services/cluster',
     'services/tasks',
   ],
-  'services/monitoring': [...clusterState, 'services/cluster'],
+  'services/monitoring': [...clusterState, 'services/cluster', 'services/tasks'],
   'services/remote-api': [
     ...clusterState,
     'gossip/membership/identity',
@@ -53,7 +53,6 @@ const allowedImports: Record<string, readonly string[]> = {
     'services/cluster/capacity/space-limits',
     'services/cluster/history',
     'services/cluster/projects',
-    'services/cluster/tasks/task-view',
     'services/credentials',
     'services/remote-api/listener',
     'services/tasks',
@@ -65,7 +64,7 @@ const allowedImports: Record<string, readonly string[]> = {
     'services/buckets',
     'services/protection/jobs',
   ],
-  'services/sites': ['services/protection', 'services/tie-breaker'],
+  'services/sites': ['data', 'services/protection', 'services/tasks', 'services/tie-breaker'],
   'services/failover': [
     ...clusterState,
     'filesystems',

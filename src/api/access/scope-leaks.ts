@@ -4,7 +4,7 @@
 import { ShoalError } from '../../common/errors.ts'
 import { backupLabels, engineNameLabel, scheduleLabel } from '../../common/labels.ts'
 import type { Caller } from '../../common/roles.ts'
-import type { TaskView } from '../../services/cluster/tasks/task-view.ts'
+import type { TaskView } from '../../services/tasks/task-view.ts'
 import type { HostView } from '../../services/volume/iscsi/hosts.ts'
 import { consistencyLabel } from '../../state/consistency.ts'
 import { isInScope } from './scope.ts'

@@ -3,7 +3,7 @@
 
 import { Type } from 'typebox'
 import { requireRebalanceTask } from '../../services/cluster/tasks/movement.ts'
-import { TaskSchema } from '../../services/cluster/tasks/schemas.ts'
+import { TaskSchema } from '../../services/tasks/schemas.ts'
 import { ownTask, tasksInScope } from '../access/scope-leaks.ts'
 import { define } from '../route.ts'
 import { Model, Name, Nullable, OrNull } from './schemas.ts'

@@ -1,4 +1,4 @@
-// Constructs the services that start and show tasks, and lists the kinds of tasks that `TaskRunner` can run.
+// Constructs the services that start and show tasks, and collects the kinds of tasks.
 
 import type { Services } from '../../api/services.ts'
 import { systemRandom } from '../../common/random.ts'
@@ -11,13 +11,10 @@ import { diskReplacementTask } from '../../services/cluster/replacement/disk-tas
 import { peerReplacementTask } from '../../services/cluster/replacement/peer-task.ts'
 import { layerTasks } from '../../services/cluster/tasks/layer-tasks.ts'
 import type { Movement } from '../../services/cluster/tasks/movement.ts'
-import { RecordedTasks } from '../../services/cluster/tasks/recorded-tasks.ts'
 import { resyncTasks } from '../../services/cluster/tasks/resync-task.ts'
 import { scrubTasks } from '../../services/cluster/tasks/scrub-tasks.ts'
 import { TaskControl } from '../../services/cluster/tasks/task-control.ts'
-import { type TaskView, taskView } from '../../services/cluster/tasks/task-view.ts'
 import { Secrets } from '../../services/credentials/secrets.ts'
-import { maintenanceTask } from '../../services/failover/operations/maintenance-task.ts'
 import {
   checkTargets,
   deleteProjectBackups,
@@ -25,11 +22,11 @@ import {
 import { restoreTask } from '../../services/protection/backups/restoring/restore-task.ts'
 import { backupTask } from '../../services/protection/backups/writing/backup-task.ts'
 import type { ProtectionTasks } from '../../services/protection/tasks.ts'
-import type { TaskKind } from '../../services/tasks/task-kind.ts'
-import { TaskRunner } from '../../services/tasks/task-runner.ts'
+import { RecordedTasks } from '../../services/tasks/recorded-tasks.ts'
+import { definedKinds, type TaskKind } from '../../services/tasks/task-kind.ts'
+import { type TaskView, taskView } from '../../services/tasks/task-view.ts'
 import { Imports } from '../../services/volume/imports/imports.ts'
 import { Workspaces } from '../../services/volume/imports/workspaces.ts'
-import { convertTask, flattenTask } from '../../services/volume/rewrite-tasks.ts'
 import { ClusterFileService } from '../cluster-files/cluster-files.ts'
 import { readDiskReports, readObservations } from '../own-report.ts'
 import type { PeerState } from '../peer-state.ts'
@@ -58,7 +55,7 @@ type Parts = Pick<
 /** Creates the services of tasks. It performs no I/O. */
 export function taskServices(init: ServicesInit, parts: Parts) {
   const { disks, placement, volumes, transfers, sites } = parts
-  const { cluster, clock, loops, paths, peer } = init
+  const { cluster, clock, paths, peer } = init
   const selfId = () => peer.peerId
   const seen = () => readObservations(init)
   const forDisks = { cluster, seen, selfId, disks, examined: new Set<string>() }
@@ -74,20 +71,23 @@ export function taskServices(init: ServicesInit, parts: Parts) {
   const clusterFiles = new ClusterFileService(cluster, new Secrets(cluster, paths), selfId)
   const imports = new Imports(forImports, selfId)
   const projectRemovals = new ProjectRemovals(removalContext(cluster, parts), selfId)
+  // The kinds that are listed here share state with the service that starts them.
   const kinds = [
+    ...definedKinds(),
     clusterFiles.taskKind,
     diskReplacementTask(forDisks),
     peerReplacementTask(parts.replacements),
     imports.kind,
     parts.peerTrials.kind,
-    backupTask(init),
-    restoreTask({ cluster, start: wanted => sites.restores.start(wanted) }),
+    backupTask(init, (state, tasks) => sites.writer.jobs(state, tasks)),
+    restoreTask({
+      cluster,
+      start: wanted => sites.restores.start(wanted),
+      jobs: (state, restores) => sites.restorer.jobs(state, restores),
+    }),
     sites.targetRestores.kind,
     sites.clusterRestores.kind,
     projectRemovals.kind,
-    flattenTask,
-    convertTask,
-    maintenanceTask,
   ] as unknown as TaskKind[]
   const recorded = new RecordedTasks(cluster, kinds)
   const controlled = { ...parts, protection: sites.tasks, recorded }
@@ -101,7 +101,6 @@ export function taskServices(init: ServicesInit, parts: Parts) {
     clusterFiles,
     projectRemovals,
     recordedTasks: recorded,
-    taskRunner: new TaskRunner({ cluster, clock, loops, selfId, kinds }),
   }
 }
 

@@ -3,10 +3,10 @@
 import type { Finding } from '../../common/finding.ts'
 import type { TimeReport } from '../../data/protocol.ts'
 import type { ClusterState } from '../../data/state.ts'
+import type { TaskView } from '../tasks/task-view.ts'
 import type { capacityView } from './capacity/capacity-view.ts'
 import type { Liveness } from './liveness.ts'
 import type { PeerReports } from './peer-reports.ts'
-import type { TaskView } from './tasks/task-view.ts'
 import type { PresenceOf } from './views.ts'
 
 /** What every peer knows, including a restricted client. */

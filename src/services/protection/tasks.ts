@@ -10,7 +10,7 @@ import {
   clusterRestoreId,
   unfinishedRestore,
 } from '../../state/documents/cluster-restore.ts'
-import type { TaskView } from '../cluster/tasks/task-view.ts'
+import type { TaskView } from '../tasks/task-view.ts'
 import type { Backups } from './backups/backups.ts'
 import { backupJobViews, restoreView, verifyJobView } from './backups/job-views.ts'
 import { manualVerifications } from './backups/manual-verifications.ts'

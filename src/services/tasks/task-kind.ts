@@ -1,10 +1,15 @@
 // Defines a kind of task: a list of steps, with the undo beside each step (docs/internals/tasks.md).
-// `TaskRunner` runs the steps, and src/daemon/api/task-services.ts lists the kinds.
+// `TaskRunner` runs the steps.
 
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { Write } from '../../data/transaction.ts'
-import type { Ending, TaskError, TaskProgress } from '../../state/documents/tasks.ts'
+import type { Ending, TaskError, TaskProgress, TaskRecord } from '../../state/documents/tasks.ts'
+import type { Job } from './job.ts'
+
+/** The services that a step can call. src/api/services.ts extends this interface by all of them. */
+// biome-ignore lint/suspicious/noEmptyInterface: a type alias could not be extended.
+export interface TaskServices {}
 
 /** An operation of several steps. `Data` is the JSON that the record of each such task carries. */
 export interface TaskKind<Data = never> {
@@ -51,6 +56,12 @@ export interface Step<Data> {
   /** Returns what the step still waits for, or undefined if it may run. */
   waitsFor?: (state: ClusterState, data: Data, id: string) => Wait | undefined
   run?: (task: RunningTask<Data>) => Promise<unknown>
+  /**
+   * Replaces `run` for a step that copies data, with a job for each volume of the `tasks` that are at this
+   * step. The jobs take turns and run on several voters, and the last of a task must end it. The step
+   * `waitsFor` them, and the task is cancelled if they disappear.
+   */
+  jobs?: (state: ClusterState, tasks: readonly TaskRecord<Data>[]) => Job[]
   /** Takes back whatever part of `run` has happened. It is repeated until it succeeds. */
   undo?: (task: RunningTask<Data>) => Promise<unknown>
 }
@@ -73,6 +84,7 @@ export interface RunningTask<Data> {
   data: Data
   /** Aborts when the attempt has become obsolete. */
   signal: AbortSignal
+  services: TaskServices
   /** Reports progress. It is cheap, and reaches the record every few seconds. */
   report: (progress: TaskProgress) => void
   /** Returns the write that changes fields of the data. */
@@ -82,6 +94,19 @@ export interface RunningTask<Data> {
    * undone. Otherwise the step is complete when `run` returns.
    */
   complete: (state: ClusterState, changes?: Partial<Data>) => Write[]
+}
+
+const defined: TaskKind[] = []
+
+/** Makes a kind known to the runner and the task list, and returns it. Call it as its module loads. */
+export function defineTask<Data>(kind: TaskKind<Data>): TaskKind<Data> {
+  defined.push(kind as unknown as TaskKind)
+  return kind
+}
+
+/** Returns the kinds of `defineTask`. */
+export function definedKinds(): readonly TaskKind[] {
+  return defined
 }
 
 /** Runs the probes of all steps. Call it before the transaction that starts the task, and for a dry run. */

@@ -1,271 +1,226 @@
-// Runs the steps of this peer's tasks, takes over those of peers that are down or hang, and undoes those
-// that have failed or were cancelled (docs/internals/tasks.md). It owns the attempts that run on this peer.
+// Runs all background work of this peer that is planned from the cluster state: the steps of tasks, and the
+// jobs that copy data (docs/internals/tasks.md). It starts those that are due and have their turn, interrupts
+// those that have changed or moved, and retries failures with a backoff. It owns the running attempts.
 
 import { isDeepStrictEqual } from 'node:util'
 import { Backoff } from '../../common/backoff.ts'
-import type { Clock } from '../../common/clock.ts'
-import { isOutage, ShoalError, toShoalError } from '../../common/errors.ts'
-import type { Log } from '../../common/log.ts'
-import type { Loop, Loops } from '../../common/loop.ts'
-import { stateAgeMsMax } from '../../common/loop.ts'
-import { mutant } from '../../common/mutants.ts'
-import { whileTicking } from '../../common/ticking.ts'
-import type { ClusterPort } from '../../data/cluster-port.ts'
+import { invariant } from '../../common/invariant.ts'
+import { type Loop, stateAgeMsMax } from '../../common/loop.ts'
 import type { ClusterState } from '../../data/state.ts'
-import type { Decide, Write } from '../../data/transaction.ts'
-import {
-  type Ending,
-  leasedTo,
-  type TaskProgress,
-  type TaskRecord,
-  taskOutcomes,
-  taskRecords,
-  toTaskError,
-} from '../../state/documents/tasks.ts'
-import { CancelledElsewhere, type RunningTask, type TaskKind } from './task-kind.ts'
-import { leaseCheckMs, TaskLeases } from './task-leases.ts'
-import {
-  afterStep,
-  expiredOutcomes,
-  isSameAttempt,
-  peerOfTask,
-  type Task,
-  tasksIn,
-  waitOf,
-} from './task-steps.ts'
+import { projectLookup } from '../../state/documents/projects.ts'
+import { hasLapsed } from '../../state/documents/runner-leases.ts'
+import { Bandwidth } from './bandwidth.ts'
+import type { Attempt, Job } from './job.ts'
+import { runReporting } from './job-status.ts'
+import { leaseCheckMs, RunnerLeases } from './leases.ts'
+import { type FullQueues, fullQueues, peerOf, queueOf } from './queues.ts'
+import { type StepContext, stepJob } from './step-jobs.ts'
+import type { TaskKind } from './task-kind.ts'
+import { expireOutcomes, jobsOfSteps, tasksIn } from './task-steps.ts'
+import { byUrgency, planTurns } from './turns.ts'
 
-const passGapMs = { min: 50, max: 60_000 }
-const backoff = new Backoff(1_000, 30_000)
-const reportMs = 2_000
-/**
- * How long an obsolete attempt may take to stop. After that it is left behind, and its fence keeps it
- * harmless.
- */
-const stopMs = 10_000
+/** A client usually waits for the next step, whereas the plan of the other jobs is expensive. */
+const passGapMs = { steps: 50, others: 200, max: 60_000 }
+const quickBackoff = new Backoff(1_000, 30_000)
+/** It grows to minutes, because each attempt may transfer a part, which a provider charges for. */
+const targetBackoff = new Backoff(1_000, 300_000)
 
 /** Dependencies of `TaskRunner`. */
-export interface TaskRunnerInit {
-  cluster: ClusterPort
-  clock: Clock
-  loops: Loops
+export interface TaskRunnerInit extends Omit<StepContext, 'isStopped'> {
   selfId: () => number | null
   kinds: readonly TaskKind[]
+  /** Returns the jobs that no task owns, such as those of mirrors. */
+  recurringJobs: (state: ClusterState) => Job[]
 }
 
-/** Runs the tasks that `peerOfTask` gives to this peer. */
+/** Runs the jobs that `peerOf` gives to this peer, from its construction until the loops stop. */
 export class TaskRunner {
-  readonly #init: TaskRunnerInit
-  readonly #running = new Map<string, { record: TaskRecord; stop: AbortController }>()
-  /** The consecutive failures of each task, and the monotonic time of its next attempt. */
-  readonly #failures = new Map<string, { count: number; dueMs: number }>()
+  readonly #context: TaskRunnerInit & StepContext
+  readonly #bandwidth: Bandwidth
+  readonly #running = new Map<string, { job: Job; stop: AbortController }>()
+  /** The consecutive failures of each job, and the monotonic time of the last. */
+  readonly #failures = new Map<string, { count: number; atMs: number }>()
+  readonly #loop: Loop
+  readonly #leaseLoop: Loop
+  /** The IDs of the running jobs as of the last pass, the most urgent first. */
+  #order: string[] = []
+  /** The peers that had work as of the last pass. */
+  #busy = new Set<number>()
   /** The IDs of this peer's tasks at the last call of `tidy`. */
   #tidiedFor: string[] | undefined
-  #log: Log | undefined
-  #loop: Loop | undefined
-  #leaseLoop: Loop | undefined
+  #gapMs = passGapMs.steps
+  #isPublishing = false
+  #isStopped = false
 
   constructor(init: TaskRunnerInit) {
-    this.#init = init
-  }
-
-  start(log: Log): void {
-    this.#log = log
-    this.#loop = this.#init.loops.create({
+    const { cluster, clock, loops, selfId } = init
+    this.#context = { ...init, isStopped: () => this.#isStopped }
+    this.#bandwidth = new Bandwidth(clock)
+    this.#loop = loops.create({
       task: 'plan the tasks',
-      pass: () => this.#pass(),
-      retryMs: backoff.maxMs,
-      gapMs: passGapMs.min,
+      pass: async () => Math.min(await this.#pass(), passGapMs.max),
+      retryMs: quickBackoff.maxMs,
+      gapMs: () => this.#gapMs,
+      followsChanges: true,
     })
-    const { cluster, clock, loops, selfId, kinds } = this.#init
-    const leases = new TaskLeases(cluster, clock, kinds)
-    const pass = async () => {
-      const self = selfId()
-      return self === null ? Infinity : leases.check(await cluster.state(stateAgeMsMax), self)
-    }
-    const times = { retryMs: leaseCheckMs, gapMs: leaseCheckMs }
-    this.#leaseLoop = loops.create({ task: 'keep the leases of the tasks', pass, ...times })
-    loops.onChange(() => this.wake())
-    loops.onStop(() => this.stop())
+    const leases = new RunnerLeases(cluster, clock)
+    this.#leaseLoop = loops.create({
+      task: 'keep the leases of the tasks',
+      pass: async () => leases.check(await cluster.state(stateAgeMsMax), selfId()!, this.#busy),
+      retryMs: leaseCheckMs,
+      gapMs: leaseCheckMs,
+    })
+    const expiry = { task: 'delete old outcomes of tasks', decide: expireOutcomes, gapMs: 1_000 }
+    loops.reconcile(cluster, { ...expiry, on: 'leader' })
+    loops.onStop(() => {
+      this.#isStopped = true
+      for (const { stop } of this.#running.values()) stop.abort()
+    })
   }
 
-  /** Schedules a pass. Call it after every change of the cluster state. */
-  wake(): void {
-    this.#loop?.wake()
-  }
-
-  stop(): void {
-    this.#loop?.stop()
-    this.#leaseLoop?.stop()
-    this.#log = undefined
-    for (const { stop } of this.#running.values()) stop.abort()
-  }
-
-  /** Starts the steps that are due, and returns the time until the next one is. */
+  /** Starts the jobs that are due, and returns the time until the next one is. */
   async #pass(): Promise<number> {
-    const { cluster, clock, selfId, kinds } = this.#init
-    // An attempt that ends during this pass may have committed after the state was read.
+    const { cluster, selfId } = this.#context
+    // An attempt that ends during this pass may have finished its job after the state was read.
+    // It then wakes the runner, and the next pass decides.
     const wasRunning = new Set(this.#running.keys())
     const self = selfId()
-    if (self === null) return Infinity
+    if (self === null) {
+      this.#dropObsolete([], () => false)
+      return Infinity
+    }
     const state = await cluster.state(stateAgeMsMax)
-    const all = state.removed ? [] : tasksIn(state, kinds)
-    if (all.length > 0) this.#leaseLoop?.wake()
-    const own = all.filter(task => peerOfTask(state, task) === self)
-    const current = new Map(own.map(({ record }) => [record.id, record]))
-    for (const [id, { record, stop }] of this.#running)
-      if (!isSameAttempt(current.get(id), record)) stop.abort()
-    for (const id of this.#failures.keys()) if (!current.has(id)) this.#failures.delete(id)
-    let nextMs = own.length > 0 ? passGapMs.max : Infinity
-    for (const task of own) {
-      if (wasRunning.has(task.record.id) || waitOf(state, task) || !this.#log) continue
-      const leftMs = (this.#failures.get(task.record.id)?.dueMs ?? 0) - clock.monotonicMs()
-      if (this.#failures.has(task.record.id) && leftMs > 0) nextMs = Math.min(nextMs, leftMs)
-      else void this.#attempt(task, self)
-    }
-    await this.#tidy([...new Set([...current.keys(), ...this.#running.keys()])])
-    const expired = state.is_leader ? expiredOutcomes(state) : []
-    if (expired.length > 0)
-      await cluster.change(expired.map(id => taskOutcomes.write(state, id, undefined)))
-    return nextMs
+    const { steps, others } = await this.#plan(state, self)
+    const all = [...steps, ...others]
+    this.#dropObsolete(all, job => peerOf(state, job) === self)
+    const nowMs = others.length > 0 ? await cluster.nowMs() : 0
+    const due = all.filter(job => job.dueMs <= nowMs)
+    const dueByPeer = Map.groupBy(due, job => peerOf(state, job))
+    this.#busy = new Set([...dueByPeer.keys()].filter(peer => peer !== null))
+    if (this.#running.size > 0) this.#busy.add(self)
+    if (this.#busy.size > 0 || hasLapsed(state, self)) this.#leaseLoop.wake()
+    const favoursSteps = others.length === 0 || due.some(job => job.kind === 'step')
+    this.#gapMs = favoursSteps ? passGapMs.steps : passGapMs.others
+    const ready = (dueByPeer.get(self) ?? []).filter(
+      job => !wasRunning.has(job.id) && this.#backoffLeftMs(job) <= 0,
+    )
+    if (!this.#isStopped) void this.#publish(state, self, this.#takeTurns(state, ready, nowMs))
+    const waitsMs = all.map(job => Math.max(job.dueMs - nowMs, this.#backoffLeftMs(job)))
+    await this.#tidy(steps.filter(job => job.peer === self))
+    return waitsMs.reduce((min, ms) => (ms > 0 ? Math.min(min, ms) : min), Infinity)
   }
 
-  async #tidy(ids: string[]): Promise<void> {
-    if (isDeepStrictEqual(ids, this.#tidiedFor)) return
-    for (const kind of this.#init.kinds) await kind.tidy?.(ids)
-    this.#tidiedFor = ids
+  /** Only a voter can decrypt the credentials for the other jobs. A fault in their plan stops no step. */
+  async #plan(state: ClusterState, self: number): Promise<{ steps: Job[]; others: Job[] }> {
+    const { kinds, loops, recurringJobs } = this.#context
+    if (state.removed) return { steps: [], others: [] }
+    const tasks = tasksIn(state, kinds)
+    const steps = tasks.map(task => stepJob(this.#context, state, task))
+    if (!state.voters.includes(self)) return { steps, others: [] }
+    const plan = () => [...jobsOfSteps(state, tasks), ...recurringJobs(state)]
+    return { steps, others: (await loops.attempt('plan the mirrors and backups', plan)) ?? [] }
   }
 
-  async #attempt({ record: found, kind }: Task, self: number): Promise<void> {
-    const { cluster, clock, loops } = this.#init
-    const { id } = found
-    const record = { ...found, peer: self }
-    const stop = new AbortController()
-    this.#running.set(id, { record: found, stop })
-    let failure: unknown
-    try {
-      if (found.peer !== self)
-        await cluster.change(state => rewrite(state, found, leasedTo(self, found)))
-      else await this.#unlessHung(this.#runStep({ record, kind }, stop.signal), stop.signal)
-      this.#failures.delete(id)
-    } catch (thrown) {
-      failure = await this.#recordFailure({ record: found, kind }, thrown, stop.signal)
+  /** Interrupts the attempts whose jobs have ended, changed or moved, and forgets obsolete failures. */
+  #dropObsolete(all: readonly Job[], isOwn: (job: Job) => boolean): void {
+    const jobs = new Map(all.map(job => [job.id, job]))
+    for (const running of this.#running.values()) {
+      const planned = jobs.get(running.job.id)
+      if (planned?.version !== running.job.version || !isOwn(planned)) running.stop.abort()
+      // A job can become more urgent while it runs.
+      else running.job = planned
     }
-    if (failure) {
-      const count = (this.#failures.get(id)?.count ?? 0) + 1
-      this.#failures.set(id, { count, dueMs: clock.monotonicMs() + backoff.delayMs(count) })
+    for (const id of this.#failures.keys()) if (!jobs.has(id)) this.#failures.delete(id)
+  }
+
+  /** Starts those of the `ready` jobs that have their turn, and returns the queues in which others wait. */
+  #takeTurns(state: ClusterState, ready: readonly Job[], nowMs: number): FullQueues {
+    const runningJobs = () => [...this.#running.values()].map(one => one.job)
+    const full: FullQueues = {}
+    const projectOf = ready.some(job => job.volume) ? projectsOfJobs(state) : () => undefined
+    for (const [name, waiting] of Map.groupBy(ready, queueOf)) {
+      const runningHere = () => runningJobs().filter(job => queueOf(job) === name)
+      const queue = [...runningHere(), ...waiting].map(job => ({
+        ...job,
+        project: projectOf(job),
+        isRunning: this.#running.has(job.id),
+      }))
+      const { start, interrupt } = planTurns(queue, nowMs)
+      for (const { id } of interrupt) this.#running.get(id)!.stop.abort()
+      for (const job of start) void this.#attempt(job)
+      if (start.length < waiting.length) full[name] = runningHere().map(job => job.id)
     }
-    // The status reports a step that keeps failing.
-    await loops.attempt(`continue ${found.title}`, () => failure && Promise.reject(failure))
-    this.#running.delete(id)
-    this.wake()
+    this.#order = byUrgency(runningJobs(), nowMs).map(job => job.id)
+    return full
   }
 
   /**
-   * Waits for an attempt, but only for `stopMs` after `signal`. A step that hangs must not block its
-   * undo.
+   * Stores in the cluster state which job queues of this peer are full. The jobs do not wait for
+   * this. After a failure, the next pass tries again.
    */
-  async #unlessHung(attempt: Promise<void>, signal: AbortSignal): Promise<void> {
-    const givenUp = Promise.withResolvers<void>()
-    let cancelTimer: (() => void) | undefined
-    const startTimer = () => {
-      if (this.#log) cancelTimer = this.#init.clock.after(stopMs, givenUp.resolve)
-    }
-    signal.addEventListener('abort', startTimer)
+  async #publish(state: ClusterState, self: number, full: FullQueues): Promise<void> {
+    const name = `${self}`
+    if (this.#isPublishing || isDeepStrictEqual(fullQueues.get(state, name) ?? {}, full)) return
+    this.#isPublishing = true
+    const value = Object.keys(full).length > 0 ? full : undefined
+    const isWritten = await this.#context.cluster
+      .change(fullQueues.edit(name, () => value))
+      .catch(() => false)
+    this.#isPublishing = false
+    if (isWritten) this.#loop.wake()
+  }
+
+  async #tidy(own: readonly Job[]): Promise<void> {
+    const running = [...this.#running.values()]
+      .map(one => one.job)
+      .filter(job => job.kind === 'step')
+    const ids = [...new Set([...own, ...running].map(job => job.id))]
+    if (isDeepStrictEqual(ids, this.#tidiedFor)) return
+    for (const kind of this.#context.kinds) await kind.tidy?.(ids)
+    this.#tidiedFor = ids
+  }
+
+  /**
+   * Returns how long a failed job must still wait before its next attempt. The operator can shorten
+   * that by clearing the job's error.
+   */
+  #backoffLeftMs({ id, kind, status }: Job): number {
+    const failure = this.#failures.get(id)
+    if (!failure) return 0
+    const backoff = kind === 'step' || kind === 'mirror' ? quickBackoff : targetBackoff
+    const delayMs = backoff.delayMs(status?.error === null ? 1 : failure.count)
+    return failure.atMs + delayMs - this.#context.clock.monotonicMs()
+  }
+
+  async #attempt(job: Job): Promise<void> {
+    invariant(!this.#running.has(job.id), 'a peer runs one attempt of a job at a time')
+    const { clock, selfId } = this.#context
+    const stop = new AbortController()
+    this.#running.set(job.id, { job, stop })
+    const { signal } = stop
+    const rank = () => this.#order.indexOf(job.id)
+    const pace = (bytes: number) =>
+      this.#bandwidth.use({ limits: job.limits ?? [], rank }, bytes, signal)
+    const attempt: Attempt = { signal, pace, progress: () => null, hasAdvanced: false }
+    const replan = async (state: ClusterState) =>
+      (await this.#plan(state, selfId()!)).others.find(one => one.id === job.id)
     try {
-      await Promise.race([attempt, givenUp.promise])
+      await (job.report ? runReporting(this.#context, job, attempt, replan) : job.run(attempt))
+      this.#failures.delete(job.id)
+    } catch {
+      // The job has recorded its error.
+      const earlier = attempt.hasAdvanced ? 0 : (this.#failures.get(job.id)?.count ?? 0)
+      if (!signal.aborted)
+        this.#failures.set(job.id, { count: earlier + 1, atMs: clock.monotonicMs() })
     } finally {
-      signal.removeEventListener('abort', startTimer)
-      cancelTimer?.()
-    }
-  }
-
-  async #runStep({ record, kind }: Task, signal: AbortSignal): Promise<void> {
-    const { cluster } = this.#init
-    const step = kind.steps[record.step]!
-    let progress: TaskProgress | undefined
-    let isComplete = false
-    const task: RunningTask<never> = {
-      id: record.id,
-      data: record.data as never,
-      signal,
-      report: latest => {
-        progress = latest
-      },
-      note: (state, changes) => rewrite(state, record, { data: merge(state, record, changes) }),
-      complete: (state, changes) => {
-        const now = { ...currentOf(state, record), data: merge(state, record, changes) }
-        return afterStep(state, { record: now, kind })
-      },
-    }
-    const recordProgress = async () => {
-      if (progress && !signal.aborted)
-        await cluster.change(state => rewrite(state, record, { progress }))
-    }
-    const work = record.ending ? step.undo : step.run
-    let fence: Decide<unknown> = state => {
-      // The task may have returned to this peer since the attempt was left behind.
-      if (signal.aborted) throw new ObsoleteAttempt(record)
-      currentOf(state, record)
-    }
-    if (mutant('TaskUnfenced')) fence = () => undefined
-    if (work) {
-      await whileTicking(reportMs, recordProgress, () => cluster.asLongAs(fence, () => work(task)))
-      isComplete = !isSameAttempt(taskRecords.get(await cluster.state(), record.id), record)
-    }
-    if (isComplete) return
-    // A step that only waits is complete if it still has nothing to wait for at the commit.
-    const completion = (state: ClusterState) =>
-      !work && waitOf(state, { record, kind }) ? [] : task.complete(state)
-    await cluster.asLongAs(fence, () => cluster.change(completion))
-  }
-
-  /** Begins to undo a task, or notes an error after which its step is repeated. Returns such an error. */
-  async #recordFailure(task: Task, thrown: unknown, signal: AbortSignal): Promise<unknown> {
-    const { cluster } = this.#init
-    const { record, kind } = task
-    if (signal.aborted || thrown instanceof ObsoleteAttempt) return undefined
-    const converted = toShoalError(thrown)
-    const { code, message, data } = converted
-    const isAbandoned = thrown instanceof CancelledElsewhere
-    if (!isAbandoned)
-      this.#log?.warn({ task: record.id, ...(code === 'internal' && { err: thrown }) }, message)
-    const error = toTaskError(converted)
-    const isRepeated = record.ending || isOutage(converted) || data?.repeat_advised
-    const ending: Ending = isAbandoned ? { state: 'cancelled' } : { state: 'failed', error }
-    const changes = isRepeated ? { error } : { ending }
-    try {
-      await cluster.change(state => {
-        // The work may have been begun again since the step has missed it.
-        const isBack = isAbandoned && waitOf(state, { record: currentOf(state, record), kind })
-        return isBack ? [] : rewrite(state, record, changes)
-      })
-      return isRepeated ? converted : undefined
-    } catch (second) {
-      return second instanceof ObsoleteAttempt ? undefined : converted
+      this.#running.delete(job.id)
+      this.#loop.wake()
     }
   }
 }
 
-/** The task has advanced, has been cancelled, or runs on another peer. */
-class ObsoleteAttempt extends ShoalError {
-  constructor({ title }: TaskRecord) {
-    super('conflict', `${title} has been cancelled, or continues on another peer`)
-  }
-}
-
-/** Returns the present record of a task. @throws ObsoleteAttempt unless `attempt` is still its attempt. */
-function currentOf(state: ClusterState, attempt: TaskRecord): TaskRecord {
-  const current = taskRecords.get(state, attempt.id)
-  if (isSameAttempt(current, attempt)) return current!
-  throw new ObsoleteAttempt(attempt)
-}
-
-/** Returns the write that changes a record. Any change makes an earlier error obsolete. */
-function rewrite(state: ClusterState, attempt: TaskRecord, changes: Partial<TaskRecord>): Write {
-  const { error: _, ...current } = currentOf(state, attempt)
-  return taskRecords.write(state, attempt.id, { ...current, ...changes })
-}
-
-function merge(state: ClusterState, attempt: TaskRecord, changes: object = {}): object {
-  return { ...(currentOf(state, attempt).data as object), ...changes }
+function projectsOfJobs(state: ClusterState): (job: Job) => string | undefined {
+  const lookup = projectLookup(state)
+  const names = new Map(state.volumes.map(one => [one.id, one.name]))
+  return ({ volume = 0 }) => lookup(names.get(volume) ?? '')?.name
 }

@@ -5,6 +5,7 @@ import { mutant } from '../../common/mutants.ts'
 import { writesPerCommandMax } from '../../data/documents.ts'
 import { type ClusterState, peerName } from '../../data/state.ts'
 import type { Write } from '../../data/transaction.ts'
+import { hasLapsed } from '../../state/documents/runner-leases.ts'
 import {
   endTask,
   type TaskRecord,
@@ -13,6 +14,7 @@ import {
   tasksOfKind,
 } from '../../state/documents/tasks.ts'
 import { runnerOf } from '../../state/sites.ts'
+import type { Job } from './job.ts'
 import type { TaskKind, Wait } from './task-kind.ts'
 
 /** How long an outcome is kept. */
@@ -44,16 +46,26 @@ export function tasksIn(state: ClusterState, kinds: readonly TaskKind[]): Task[]
   })
 }
 
-/** Returns whether the present step or undo of a task could run now, and on any peer. */
-export function isMovable(state: ClusterState, task: Task): boolean {
-  return pinnedPeer(task) === undefined && !waitOf(state, task)
+/** Returns the jobs of all steps that have some. Those of a task end as soon as it is cancelled. */
+export function jobsOfSteps(state: ClusterState, tasks: readonly Task[]): Job[] {
+  const active = tasks.filter(({ record }) => !record.ending)
+  const byStep = Map.groupBy(active, ({ record, kind }) => kind.steps[record.step]!)
+  return [...byStep].flatMap(
+    ([step, own]) =>
+      step.jobs?.(
+        state,
+        own.map(one => one.record as TaskRecord<never>),
+      ) ?? [],
+  )
 }
 
 /** Returns the ID of the peer that should run a task, or null if none can. */
 export function peerOfTask(state: ClusterState, task: Task): number | null {
-  const wanted = pinnedPeer(task) ?? task.record.peer
+  const pinned = pinnedPeer(task)
+  const wanted = pinned ?? task.record.peer
   if (mutant('TaskStaysOnDeadPeer')) return wanted
-  return isUp(state, wanted) ? wanted : runnerOf(state, task.record.id)
+  const isAble = isUp(state, wanted) && (pinned !== undefined || !hasLapsed(state, wanted))
+  return isAble ? wanted : runnerOf(state, task.record.id)
 }
 
 /** Returns what keeps the present step of a task from running. Nothing delays an undo. */
@@ -100,8 +112,8 @@ export function isSameAttempt(now: TaskRecord | undefined, then: TaskRecord): bo
   return now?.peer === then.peer && now.step === then.step && !now.ending === !then.ending
 }
 
-/** Returns the IDs of outcomes that are no longer kept, as many as one command can delete. */
-export function expiredOutcomes(state: ClusterState): string[] {
+/** Returns the writes that delete the outcomes which are no longer kept, as many as fit into one command. */
+export function expireOutcomes(state: ClusterState): Write[] {
   const newestFirst = [...taskOutcomes.all(state).values()].sort((a, b) => b.ended_ms - a.ended_ms)
   const disks = state.disks.filter(one => one.state !== 'out')
   let room = Math.min(...disks.map(one => one.size_bytes)) / diskBytesPerCharacter
@@ -110,7 +122,9 @@ export function expiredOutcomes(state: ClusterState): string[] {
     room -= JSON.stringify(one).length
     return at >= outcomesMax || ageMs > (room < 0 ? outcomeGraceMs : outcomeLifetimeMs)
   })
-  return expired.slice(-writesPerCommandMax).map(one => one.id)
+  return expired
+    .slice(-writesPerCommandMax)
+    .map(one => taskOutcomes.write(state, one.id, undefined))
 }
 
 function pinnedPeer({ record, kind }: Task): number | undefined {

@@ -15,7 +15,7 @@ import {
 import { keyIdOf, wipeOf } from '../../state/documents/wipes.ts'
 import { volumeWithId } from '../../state/lookups.ts'
 import { copyProgress, wipeProgress } from '../cluster/tasks/layer-tasks.ts'
-import type { TaskKind, Wait } from '../tasks/task-kind.ts'
+import { defineTask, type TaskKind, type Wait } from '../tasks/task-kind.ts'
 import { settleFollowers } from '../tasks/task-steps.ts'
 
 /** The data of a task's record: the ID of the volume, and what it is to become. */
@@ -49,9 +49,9 @@ function kindNamed(name: 'flatten' | 'convert'): TaskKind<Rewrite> {
 }
 
 /** The kind of task that makes a clone independent. */
-export const flattenTask = kindNamed('flatten')
+export const flattenTask = defineTask(kindNamed('flatten'))
 /** The kind of task that moves a volume to another policy or key. */
-export const convertTask = kindNamed('convert')
+export const convertTask = defineTask(kindNamed('convert'))
 
 /**
  * Returns the ID of the task that keeps the outcome of a rewrite, and the writes for the commit that

@@ -39,11 +39,6 @@ export interface TaskRecord<Data = unknown> extends TaskHeader {
   step: number
   /** The ID of the peer that runs it. */
   peer: number
-  /**
-   * Set by a peer that keeps the record changing while it works on the task. It is void for any other
-   * peer.
-   */
-  lease?: { peer: number; renewals: number }
   /** The names of its destinations. A record of release 3.0 lacks them. */
   destinations?: string[]
   /** Set if a schedule has started it. No request waits for it, so it leaves no outcome. */
@@ -127,17 +122,11 @@ export function startTask<Data>(state: ClusterState, wanted: NewTask<Data>): Doc
   return taskRecords.write(state, task.id, {
     ...task,
     ...owner,
-    ...leasedTo(task.peer),
     kind: kind.name,
     destinations: destinations.map(one => one.name),
     started_ms: state.time_ms,
     step,
   })
-}
-
-/** Returns the fields that give a task to `peer`, or renew its lease. */
-export function leasedTo(peer: number, record?: TaskRecord): Pick<TaskRecord, 'peer' | 'lease'> {
-  return { peer, lease: { peer, renewals: (record?.lease?.renewals ?? -1) + 1 } }
 }
 
 /** Returns the write that makes a task undo its steps, unless it does so already. */

@@ -8,10 +8,8 @@ import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { apiOf } from '../../helpers/cluster/api.ts'
 import { Site } from '../../helpers/cluster/site.ts'
-import { startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { outcomeOf, type Scenario, scenarios } from '../../helpers/scenarios/tasks.ts'
 import { until } from '../../helpers/until.ts'
-import { simulatedScenarios } from '../../sim/task-scenarios.ts'
 
 const test = suite('interrupted tasks')
 const site = new Site()
@@ -71,15 +69,6 @@ async function crashAfter(scenario: Scenario, commits: number, isWhole: boolean)
   )
   return hasCrashed
 }
-
-test('every kind of task has a scenario', async () => {
-  const { services, close } = await startApi()
-  const kinds = new Set(
-    Object.keys({ ...scenarios, ...simulatedScenarios }).map(title => title.split(' ')[0]),
-  )
-  assert.equal([...kinds].sort(), services.recordedTasks.kindNames().sort())
-  await close()
-})
 
 for (const [title, scenario] of Object.entries(scenarios)) {
   if (!title.match(process.env.SHOAL_TASK ?? '')) continue

@@ -1,7 +1,9 @@
 // Injects the faults, and repairs them. A fault begins at a random step of the round's work, so it hits
 // the gaps between two commits or two requests. It ends after some seconds, or after some rounds.
+
+import { leaseMs } from '../../../src/services/tasks/leases.ts'
 import { sharesOf } from '../../../src/state/exports/shares.ts'
-import type { Dice } from '../../helpers/dice.ts'
+import { Dice } from '../../helpers/dice.ts'
 import type { BucketFault } from '../world/bucket.ts'
 import type { Cluster } from '../world/cluster.ts'
 import type { Peer } from '../world/peer.ts'
@@ -20,12 +22,15 @@ const dayMs = 86_400_000
 export class Faults {
   readonly #stage: Stage
   readonly #dice: Dice
+  /** Draws the hangs, so that the recorded seeds keep their other faults. */
+  readonly #hangDice: Dice
   /** The number of rounds that each fault still lasts. */
   readonly #active = new Map<Fault, number>()
 
   constructor(stage: Stage) {
     this.#stage = stage
     this.#dice = stage.dice.fork()
+    this.#hangDice = new Dice(stage.plan.startMs % 2 ** 32)
   }
 
   async beginRound(): Promise<void> {
@@ -38,6 +43,23 @@ export class Faults {
     if (stage.has('clocks') && dice.chance(0.2)) this.#plan(this.#clockFault(cluster))
     for (let count = stage.has('faults') ? dice.pick([0, 1, 1, 2]) : 0; count > 0; count--)
       this.#plan(dice.pick(this.#faultsOf(dice.pick(stage.world.clusters))))
+    // The workloads without an interval have no jobs.
+    if (stage.has('faults') && stage.plan.periodMs > 0 && this.#hangDice.chance(0.1))
+      this.#planHang()
+  }
+
+  /** Stops a control process until its lease has lapsed, and then lets it continue its old work. */
+  #planHang(): void {
+    const { world } = this.#stage
+    const dice = this.#hangDice
+    const peer = dice.pick(dice.pick(world.clusters).peers)
+    const set = (isActive: boolean) => peer.control?.setPaused(isActive)
+    const fault = { name: `the control process of ${peer.name} hangs`, set }
+    const hangMs = leaseMs + dice.pick([5_000, 8_000, 20_000])
+    world.afterSteps(1 + dice.below(dice.pick([15, 50])), () => {
+      this.#begin(fault, 0)
+      this.#endAfter(fault, hangMs)
+    })
   }
 
   repairAll(): void {
@@ -50,13 +72,21 @@ export class Faults {
     const [step, rounds] = [1 + dice.below(dice.pick([3, 15, 50])), dice.pick([0, 0, 0, 1, 3])]
     const briefMs = dice.pick([50, 1_000, 8_000])
     world.afterSteps(step, () => {
-      world.trace('fault', () => `begins: ${fault.name}`)
-      this.#active.set(fault, rounds)
-      fault.set(true)
-      if (rounds > 0) return
-      world.step(briefMs)
-      world.outside.after(briefMs, () => this.#end(fault))
+      this.#begin(fault, rounds)
+      if (rounds === 0) this.#endAfter(fault, briefMs)
     })
+  }
+
+  #begin(fault: Fault, rounds: number): void {
+    this.#stage.world.trace('fault', () => `begins: ${fault.name}`)
+    this.#active.set(fault, rounds)
+    fault.set(true)
+  }
+
+  #endAfter(fault: Fault, ms: number): void {
+    const { world } = this.#stage
+    world.step(ms)
+    world.outside.after(ms, () => this.#end(fault))
   }
 
   #end(fault: Fault): void {

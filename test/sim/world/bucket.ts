@@ -84,7 +84,7 @@ export class SimBucket {
         world.trace(client.name, () => {
           return `${method} ${this.name}/${key} ${decodeURIComponent(`${query}`)}: ${reply?.status}`
         })
-        if (client.isAlive) resolve(reply)
+        client.deliver(() => resolve(reply))
       })
     })
   }

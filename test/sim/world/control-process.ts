@@ -110,6 +110,11 @@ export class ControlProcess extends Process {
     }
   }
 
+  override deliver(call: () => void): void {
+    if (this.#deferred) this.#deferred.push(call)
+    else super.deliver(call)
+  }
+
   override sleep(ms: number): Promise<void> {
     return new Promise(resolve => this.after(ms, resolve))
   }

@@ -53,6 +53,11 @@ export class Process implements Clock {
     return new Promise(resolve => this.scheduler.add(this, ms, resolve))
   }
 
+  /** Passes a reply from outside to this process, if that still runs. */
+  deliver(call: () => void): void {
+    if (this.isAlive) call()
+  }
+
   /** Runs `work`, and everything that it awaits, as this process. */
   run<T>(work: () => T): T {
     return running.run(this, work)

@@ -11,7 +11,7 @@ import { idleJob } from '../../../src/state/backup-queue.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const test = suite('the cost of waiting tasks')
-const kinds = [restoreTask({} as never), backupTask({} as never)] as unknown as TaskKind[]
+const kinds = [restoreTask({} as never), backupTask({} as never, () => [])] as unknown as TaskKind[]
 
 /** Returns a state in which each of `count` volumes has a waiting restore and a waiting backup. */
 function stateWith(count: number, noteRead: () => void): ClusterState {

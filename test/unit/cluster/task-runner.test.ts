@@ -2,29 +2,30 @@
 // `TaskRunner`. test/e2e/tasks has the real kinds.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { systemClock } from '../../../src/common/clock.ts'
 import { ShoalError } from '../../../src/common/errors.ts'
-import { createLog } from '../../../src/common/log.ts'
-import { Loops } from '../../../src/common/loop.ts'
 import { activateMutant } from '../../../src/common/mutants.ts'
 import { Collection } from '../../../src/data/documents.ts'
-import { RecordedTasks } from '../../../src/services/cluster/tasks/recorded-tasks.ts'
+import { RecordedTasks } from '../../../src/services/tasks/recorded-tasks.ts'
 import type { RunningTask, TaskKind } from '../../../src/services/tasks/task-kind.ts'
-import { TaskRunner } from '../../../src/services/tasks/task-runner.ts'
 import {
-  expiredOutcomes,
+  expireOutcomes,
   outcomeLifetimeMs,
   peerOfTask,
 } from '../../../src/services/tasks/task-steps.ts'
-import { newTaskId, startTask, taskRecords } from '../../../src/state/documents/tasks.ts'
+import {
+  newTaskId,
+  startTask,
+  taskOutcomes,
+  taskRecords,
+} from '../../../src/state/documents/tasks.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { startRunner } from '../../helpers/fixtures/task-runner.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('task runner')
 const marks = new Collection<true>('mark')
 let fixture: ApiFixture
-let runner: TaskRunner
 let tasks: RecordedTasks
 /** The calls of the steps, in order. */
 let calls: string[]
@@ -76,19 +77,14 @@ test.before.each(async () => {
     data.state = threePeers()
     data.selfId = 1
   })
-  const { cluster, services } = fixture
-  const log = createLog('error')
-  const loops = new Loops(systemClock, log)
+  const { cluster, loops } = fixture
   calls = []
   second = async () => undefined
   tasks = new RecordedTasks(cluster, [kind])
-  runner = new TaskRunner({ cluster, clock: systemClock, loops, selfId: () => 1, kinds: [kind] })
-  runner.start(log)
-  services.onChange(() => runner.wake())
+  startRunner({ cluster, loops, kinds: [kind] })
 })
 test.after.each(async () => {
   activateMutant(null)
-  runner.stop()
   await fixture.close()
 })
 
@@ -97,8 +93,10 @@ test('a task runs its steps once, and keeps its outcome for a week', async () =>
   const { state, result } = await outcomeOf(id)
   assert.equal([state, result, calls], ['done', { count: 3 }, ['a', 'b', 'c']])
   const now = await fixture.cluster.state(0)
-  assert.equal([taskRecords.all(now).size, expiredOutcomes(now)], [0, []])
-  assert.equal(expiredOutcomes({ ...now, time_ms: now.time_ms + outcomeLifetimeMs + 1 }), [id])
+  assert.equal([taskRecords.all(now).size, expireOutcomes(now)], [0, []])
+  assert.equal(expireOutcomes({ ...now, time_ms: now.time_ms + outcomeLifetimeMs + 1 }), [
+    taskOutcomes.write(now, id, undefined),
+  ])
   await failure(tasks.cancel((await tasks.find(id, null))!, false), 'refused')
 })
 
@@ -112,7 +110,7 @@ test('the outcomes leave the copy of the state on a small disk to other records'
   }))
   const expiredWith = (diskBytes: number, ageMs: number) => {
     const disks = state.disks.map(disk => ({ ...disk, size_bytes: diskBytes }))
-    return expiredOutcomes({ ...state, disks, time_ms: state.time_ms + ageMs }).length
+    return expireOutcomes({ ...state, disks, time_ms: state.time_ms + ageMs }).length
   }
   assert.equal([expiredWith(2 ** 34, 3_600_000), expiredWith(2 ** 28, 0)], [0, 0])
   assert.is(100 - expiredWith(2 ** 28, 3_600_000), Math.floor(8192 / outcome.body.length))

@@ -4,9 +4,9 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { activateMutant } from '../../../src/common/mutants.ts'
+import { leaseMs } from '../../../src/services/tasks/leases.ts'
 import type { TaskKind } from '../../../src/services/tasks/task-kind.ts'
-import { leaseMs } from '../../../src/services/tasks/task-leases.ts'
-import { TaskRunner } from '../../../src/services/tasks/task-runner.ts'
+import { hasLapsed } from '../../../src/state/documents/runner-leases.ts'
 import {
   cancelTask,
   newTaskId,
@@ -16,6 +16,8 @@ import {
   taskRecords,
 } from '../../../src/state/documents/tasks.ts'
 import { sharesOf } from '../../../src/state/exports/shares.ts'
+import { startRunner } from '../../helpers/fixtures/task-runner.ts'
+import { scenarios } from '../../helpers/scenarios/tasks.ts'
 import { checkNoTaskHeld } from '../../sim/checks/tasks.ts'
 import { setUp } from '../../sim/group-site.ts'
 import { job, type Site, simulate } from '../../sim/site.ts'
@@ -57,6 +59,16 @@ async function crashAfter(
   })
   return hasCrashed
 }
+
+test('every kind of task has a scenario that interrupts it', () =>
+  simulate(async ({ cluster }) => {
+    const titles = Object.keys({ ...scenarios, ...simulatedScenarios })
+    const { kinds } = cluster.peers[0]!.control!.services.recordedTasks
+    assert.equal(
+      [...new Set(titles.map(title => title.split(' ')[0]))].sort(),
+      kinds.map(one => one.name).sort(),
+    )
+  }))
 
 for (const [title, scenario] of Object.entries(simulatedScenarios)) {
   test(`${title} survives a crash after each commit`, async () => {
@@ -104,11 +116,8 @@ async function startEndlessTask({ cluster }: Site): Promise<string> {
   const steps = [{ title: 'hanging', run: () => new Promise(() => undefined) }]
   const kind: TaskKind = { name: 'endless', steps, cancellation: () => '' }
   for (const { id, control } of cluster.peers) {
-    const { port, loops, log, state } = control!
-    const init = { cluster: port, clock: control!, loops, selfId: () => id, kinds: [kind] }
-    const runner = new TaskRunner(init)
-    runner.start(log)
-    state.onChange(() => runner.wake())
+    const { port, loops, log } = control!
+    startRunner({ cluster: port, clock: control!, loops, log, selfId: () => id, kinds: [kind] })
   }
   const id = newTaskId('endless')
   const task = { id, kind, title: 'it', data: {} as never, peer: 1, destinations: [] }
@@ -128,17 +137,90 @@ test('a slow step keeps its lease, and one that hangs does not block its cancell
     assert.is(taskOutcomes.get(cluster.state, id)?.state, 'cancelled')
   }))
 
-test('a task stays with a peer of release 3.0, which holds no lease', () =>
+/** Puts a new cluster at the level of release 3.0. */
+async function useLevel5({ cluster, world }: Site): Promise<void> {
+  cluster.state = { ...cluster.state, level: 5 }
+  await world.pass(0)
+}
+
+test('at level 5 a task stays with its peer, which may be one of release 3.0', () =>
   simulate(async site => {
     const { cluster, world } = site
+    await useLevel5(site)
     cluster.peer(1)!.control!.setPaused(true)
     const id = await startEndlessTask(site)
-    const { lease: _, ...older } = taskRecords.get(cluster.state, id)!
-    const writes = [taskRecords.write(cluster.state, id, older)]
-    cluster.commit({ type: 'write_documents', writes }, 'client')
     await world.outside.sleep(4 * leaseMs)
     assert.is(taskRecords.get(cluster.state, id)!.peer, 1)
   }))
+
+/** Starts a scenario with slow volumes, and returns its task and the peer that has begun to copy. */
+async function startCopying(site: Site, title: string, prepare?: (site: Site) => Promise<void>) {
+  const { cluster, world } = site
+  await prepare?.(site)
+  const { start, check } = await simulatedScenarios[title]!(site)
+  await world.settle()
+  cluster.ioMsMax = 5_000
+  void start()
+  while (cluster.state.exports.length === 0) await world.outside.sleep(10)
+  const [record] = taskRecords.all(cluster.state).values()
+  return { record: record!, peer: cluster.peer(cluster.state.exports[0]!.peer)!, check }
+}
+
+const copyingScenarios = [
+  'backup of a volume',
+  'restore of a volume',
+  'restore of a group in place',
+]
+for (const title of copyingScenarios) {
+  const finishElsewhere = async (site: Site) => {
+    const { cluster, world } = site
+    const { record, peer, check } = await startCopying(site, title)
+    peer.control!.setPaused(true)
+    await world.outside.sleep(4 * leaseMs)
+    assert.is(taskOutcomes.get(cluster.state, record.id)?.state, 'done')
+    peer.control!.setPaused(false)
+    await world.pass(60_000)
+    assert.not(hasLapsed(cluster.state, peer.id))
+    await check(taskOutcomes.get(cluster.state, record.id)!)
+  }
+  test(`another peer finishes the ${title} whose control process hangs`, async () => {
+    await simulate(finishElsewhere)
+    activateMutant('TaskLeaseNeverLapses')
+    const isDetected = await simulate(finishElsewhere).then(() => false, Boolean)
+    activateMutant(null)
+    assert.ok(isDetected, 'the mutant was not detected')
+  })
+
+  test(`the ${title} can be cancelled while its control process hangs`, () =>
+    simulate(async site => {
+      const { cluster, world } = site
+      const { record, peer } = await startCopying(site, title)
+      peer.control!.setPaused(true)
+      const writes = cancelTask(cluster.state, { ...record, peer: peer.id })
+      cluster.commit({ type: 'write_documents', writes }, 'client')
+      await world.outside.sleep(1.5 * leaseMs)
+      assert.is(taskOutcomes.get(cluster.state, record.id)?.state, 'cancelled')
+      const { restores, backups } = cluster.state.sites
+      assert.equal([restores, backups.filter(one => one.current)], [[], []])
+    }))
+
+  test(`the ${title} that runs at level 5 finishes after the upgrade`, () =>
+    simulate(async site => {
+      const { cluster, world } = site
+      const { record, check } = await startCopying(site, title, useLevel5)
+      for (const peer of cluster.peers) peer.kill()
+      // This is the record of release 3.0.
+      const { destinations: _, ...older } = taskRecords.get(cluster.state, record.id)!
+      const writes = [taskRecords.write(cluster.state, record.id, older)]
+      cluster.commit({ type: 'write_documents', writes }, 'client')
+      for (const peer of cluster.peers) peer.start()
+      cluster.commit({ type: 'set_cluster_level', level: 6 }, 'client')
+      assert.equal([cluster.state.level, taskRecords.all(cluster.state).size], [6, 1])
+      cluster.ioMsMax = 10
+      await world.pass(600_000)
+      await check(taskOutcomes.get(cluster.state, record.id)!)
+    }))
+}
 
 async function show({ stage, cluster, world }: Site, id: string | undefined) {
   await world.pass(10_000)

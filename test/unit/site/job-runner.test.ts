@@ -1,17 +1,15 @@
-// Tests the job runner against the order in which its reads and its attempts complete.
+// Tests the task runner's jobs against the order in which its reads and its attempts complete.
 
 import { setImmediate } from 'node:timers/promises'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { repeatAdvised, ShoalError } from '../../../src/common/errors.ts'
-import { createLog } from '../../../src/common/log.ts'
-import { Loops } from '../../../src/common/loop.ts'
 import type { JobStatus } from '../../../src/data/state.ts'
-import type { Job, SiteContext } from '../../../src/services/protection/jobs/job.ts'
-import { JobRunner } from '../../../src/services/protection/jobs/job-runner.ts'
+import type { Job } from '../../../src/services/tasks/job.ts'
 import { endedError } from '../../../src/services/volume/transfers/sessions.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
+import { startRunner } from '../../helpers/fixtures/task-runner.ts'
 
 const test = suite('job runner')
 
@@ -36,14 +34,11 @@ test('a job that finishes during a pass is not started again from the earlier st
     },
   }
   let jobs = [job]
-  const context = { cluster, clock, selfId: () => 1 } as unknown as SiteContext
-  const runner = new JobRunner(context, () => jobs)
+  const runner = startRunner({ cluster: cluster as never, clock, recurringJobs: () => jobs })
   const beginPass = async () => {
     runner.wake()
     await clock.pass(1_000)
   }
-  const log = createLog('error')
-  runner.start(log, new Loops(clock, log))
   time.resolve(0)
   await beginPass()
   assert.is(attempts, 1)
@@ -63,7 +58,11 @@ test('a job that finishes during a pass is not started again from the earlier st
 async function recordedAdvice(error: ShoalError): Promise<string | null | undefined> {
   const clock = new SteppedClock()
   const state = { ...threePeers(), voters: [1] }
-  const cluster = { state: async () => state, nowMs: async () => 0, change: async () => null }
+  const cluster = {
+    state: async () => state,
+    nowMs: async () => 0,
+    change: async (decide: () => unknown) => decide(),
+  }
   const recorded = Promise.withResolvers<JobStatus>()
   const job: Job = {
     id: 'backup-1-nas',
@@ -75,10 +74,7 @@ async function recordedAdvice(error: ShoalError): Promise<string | null | undefi
     report: status => recorded.resolve(status) as never,
     run: () => Promise.reject(error),
   }
-  const context = { cluster, clock, selfId: () => 1 } as unknown as SiteContext
-  const runner = new JobRunner(context, () => [job])
-  const log = createLog('error')
-  runner.start(log, new Loops(clock, log))
+  const runner = startRunner({ cluster: cluster as never, clock, recurringJobs: () => [job] })
   runner.wake()
   await clock.pass(1_000)
   const { error: shown } = await recorded.promise
@@ -100,7 +96,12 @@ test('a lost reply is recorded as an error only if the job still has work', asyn
     const clock = new SteppedClock()
     const state = { ...threePeers(), voters: [1] }
     const done = async () => 0
-    const cluster = { state: async () => state, nowMs: done, change: done, catchUp: done }
+    const cluster = {
+      state: async () => state,
+      nowMs: done,
+      change: async (decide: () => unknown) => decide(),
+      catchUp: done,
+    }
     const recorded: JobStatus[] = []
     const job: Job = {
       id: 'verify-nas',
@@ -116,10 +117,7 @@ test('a lost reply is recorded as an error only if the job still has work', asyn
       },
     }
     let jobs = [job]
-    const context = { cluster, clock, selfId: () => 1 } as unknown as SiteContext
-    const runner = new JobRunner(context, () => jobs)
-    const log = createLog('error')
-    runner.start(log, new Loops(clock, log))
+    const runner = startRunner({ cluster: cluster as never, clock, recurringJobs: () => jobs })
     runner.wake()
     await clock.pass(500)
     await setImmediate()

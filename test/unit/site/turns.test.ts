@@ -2,7 +2,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { timingInUtc } from '../../../src/common/calendar.ts'
-import { type Contender, planTurns } from '../../../src/services/protection/jobs/turns.ts'
+import { type Contender, planTurns } from '../../../src/services/tasks/turns.ts'
 
 const test = suite('turns of jobs')
 const hourMs = 3_600_000

@@ -5,7 +5,7 @@ import * as assert from 'uvu/assert'
 import { transfersPerProjectMax } from '../../../src/api/access/project-scope.ts'
 import type { ApiClient } from '../../../src/api/client.ts'
 import { VolumeService } from '../../../src/drivers/csi/volume-service.ts'
-import { planTurns } from '../../../src/services/protection/jobs/turns.ts'
+import { planTurns } from '../../../src/services/tasks/turns.ts'
 import { before } from '../../helpers/before.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import {

@@ -16,6 +16,7 @@ import { schedulesOf } from '../../../src/state/schedules/records.ts'
 import { createPolicy } from '../../helpers/cluster/api.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { partsOf } from '../../helpers/fixtures/apply-command.ts'
+import { startRunner } from '../../helpers/fixtures/task-runner.ts'
 import {
   createVolume,
   startTenants,
@@ -40,10 +41,7 @@ test.before.each(async () => {
   await createPolicy(site.api, 'other', { copies: 3, pg_count: 4 })
   await createVolume(site.api, 'lab-db')
 })
-test.after.each(() => {
-  site.services.taskRunner.stop()
-  return site.close()
-})
+test.after.each(() => site.close())
 
 const volumeNamed = (name: string) => site.data.state!.volumes.find(one => one.name === name)!
 const change = (fields: Partial<VolumeRecord>, name = 'lab-db') =>
@@ -58,13 +56,11 @@ const move = async (policy: string, delete_snapshots = false) =>
   ).task!
 
 async function outcomeOf(id: string): Promise<string> {
-  const { taskRunner } = site.services
-  taskRunner.stop()
-  taskRunner.start(createLog('error'))
+  const runner = startRunner({ cluster: site.cluster, kinds: site.services.recordedTasks.kinds })
   await until('the outcome', async () => {
-    taskRunner.wake()
+    runner.wake()
     return (await show(id)).ended_at !== undefined
-  })
+  }).finally(() => runner.stop())
   return (await show(id)).message!
 }
 

@@ -4,8 +4,8 @@
 import { Type } from 'typebox'
 import { Model, Nullable } from '../../../common/schemas.ts'
 import { faultKinds, outcomes } from '../../../common/survival.ts'
+import { TaskSchema } from '../../tasks/schemas.ts'
 import { LimitingDiskSchema } from '../capacity/schemas.ts'
-import { TaskSchema } from '../tasks/schemas.ts'
 
 const Health = Type.Enum(['ok', 'warn', 'error'])
 

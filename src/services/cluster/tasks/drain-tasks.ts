@@ -8,9 +8,9 @@ import {
   replacements,
   replacementTaskId,
 } from '../../../state/documents/replacements.ts'
+import type { TaskView } from '../../tasks/task-view.ts'
 import { progressOf } from '../replacement/plan.ts'
 import { volumesOf } from '../views.ts'
-import type { TaskView } from './task-view.ts'
 
 /** What the movement of the whole cluster means for a drain that has not finished. */
 export interface DrainOutlook {

@@ -8,9 +8,9 @@ import {
   scrubIntervalMs,
   scrubSettingsOf,
 } from '../../../state/documents/scrub-records.ts'
+import type { TaskView } from '../../tasks/task-view.ts'
 import type { HealthSource } from '../health-source.ts'
 import { isScrubPaused } from './scrub-tasks.ts'
-import type { TaskView } from './task-view.ts'
 
 const dayMs = 86_400_000
 

@@ -10,8 +10,8 @@ import {
 } from '../../../state/documents/pending-conversions.ts'
 import { dueSourceWipes } from '../../../state/documents/source-wipes.ts'
 import { type Wipe, wipeOf, wipingVolumes } from '../../../state/documents/wipes.ts'
+import type { TaskView } from '../../tasks/task-view.ts'
 import { allSweeps, countMerges, describeStall, type Sweep, sweepsOf } from '../sweeps.ts'
-import type { TaskView } from './task-view.ts'
 
 /** How far the work on a volume has come. */
 export type LayerProgress = Pick<TaskView, 'state' | 'done'> & { message: string }

@@ -11,6 +11,7 @@ import type { Command } from '../../../data/command.ts'
 import { availableDisks, noObservations } from '../../../data/presence.ts'
 import type { ClusterState, MovementRecord } from '../../../data/state.ts'
 import { nextBatchAsync, type PendingCopy } from '../../../placement/index.ts'
+import type { TaskView } from '../../tasks/task-view.ts'
 import {
   type DiskSpaces,
   liveSpaces,
@@ -22,7 +23,6 @@ import { retainedDisks, tablesWithTargets, topologyOf } from '../placement-input
 import { byTables, Planner } from '../planning/planner.ts'
 import { drainTasks } from './drain-tasks.ts'
 import { movementLimits } from './movement-limits.ts'
-import type { TaskView } from './task-view.ts'
 
 /** ID of the task that stands for all movement of healthy data. */
 export const rebalanceId = 'rebalance'

@@ -5,7 +5,7 @@ import { formatSize } from '../../../common/units.ts'
 import { downDisks } from '../../../data/presence.ts'
 import type { DataStatus, JoinProgress } from '../../../data/protocol.ts'
 import type { ClusterState, PgRecord } from '../../../data/state.ts'
-import type { TaskView } from './task-view.ts'
+import type { TaskView } from '../../tasks/task-view.ts'
 
 /**
  * Returns the task `resync` while a disk catches up. Its progress is the share of the replicas on those

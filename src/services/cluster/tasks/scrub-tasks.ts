@@ -3,7 +3,7 @@
 import { downDisks } from '../../../data/presence.ts'
 import type { LocalDisk } from '../../../data/protocol.ts'
 import { type ClusterState, peerName } from '../../../data/state.ts'
-import type { TaskView } from './task-view.ts'
+import type { TaskView } from '../../tasks/task-view.ts'
 
 /** Progress of the scrub that runs on one disk. `done` and `total` are bytes. */
 export interface RunningScrub {

@@ -26,14 +26,14 @@ import { dueSourceWipes, sourceWipes } from '../../../state/documents/source-wip
 import { taskName } from '../../../state/documents/tasks.ts'
 import { orderWipe } from '../../../state/documents/wipes.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
+import type { RecordedTasks } from '../../tasks/recorded-tasks.ts'
+import type { TaskView } from '../../tasks/task-view.ts'
 import type { PlacementService } from '../planning/placement-service.ts'
 import type { Replacements } from '../replacement/replacements.ts'
 import { allSweeps } from '../sweeps.ts'
 import { volumesWithWipeTask } from './layer-tasks.ts'
 import { type Movement, rebalanceId, rebuildId } from './movement.ts'
-import type { RecordedTasks } from './recorded-tasks.ts'
 import { idleScrubTask, type RunningScrub, scrubbedDisk } from './scrub-tasks.ts'
-import type { TaskView } from './task-view.ts'
 
 /** Dependencies of `TaskControl`. */
 export interface TaskControlInit {

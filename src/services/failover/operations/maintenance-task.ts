@@ -6,7 +6,7 @@ import type { Write } from '../../../data/transaction.ts'
 import { type Ending, newTaskId, startTask, toTaskError } from '../../../state/documents/tasks.ts'
 import { serviceName } from '../../../state/exports/services.ts'
 import { type Share, type ShareTask, sharesOf } from '../../../state/exports/shares.ts'
-import type { TaskKind, Wait } from '../../tasks/task-kind.ts'
+import { defineTask, type Wait } from '../../tasks/task-kind.ts'
 import { settleFollowers } from '../../tasks/task-steps.ts'
 
 /** The data of the task's record: the identity and the name of the share, and the ID of its `ShareTask`. */
@@ -17,7 +17,7 @@ interface Request {
 }
 
 /** The kind of task. */
-export const maintenanceTask: TaskKind<Request> = {
+export const maintenanceTask = defineTask<Request>({
   name: 'maintain_share',
   steps: [{ title: 'finishing', waitsFor }],
   ending,
@@ -30,7 +30,7 @@ export const maintenanceTask: TaskKind<Request> = {
       },
     )
   },
-}
+})
 
 /** Returns the ID of the task for some maintenance, and the writes for the commit that requests it. */
 export function trackMaintenance(

@@ -13,7 +13,7 @@ import { findIntactVolume } from '../../../state/lookups.ts'
 import { attachedVolumes } from '../../../state/volume-subsets.ts'
 import type { CapacityReport } from '../../cluster/capacity/capacity.ts'
 import type { StatsView } from '../../cluster/stats/stats-view.ts'
-import type { TaskView } from '../../cluster/tasks/task-view.ts'
+import type { TaskView } from '../../tasks/task-view.ts'
 import {
   addSample,
   forecast,

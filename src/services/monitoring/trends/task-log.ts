@@ -2,8 +2,8 @@
 // leave no trace, so `TrendRecorder` shows this log the list at intervals.
 import type { ClusterState } from '../../../data/state.ts'
 import { taskName, taskOutcomes } from '../../../state/documents/tasks.ts'
-import { outcomeView } from '../../cluster/tasks/recorded-tasks.ts'
-import type { TaskView } from '../../cluster/tasks/task-view.ts'
+import { outcomeView } from '../../tasks/recorded-tasks.ts'
+import type { TaskView } from '../../tasks/task-view.ts'
 
 /** A task and the cluster times, in ms, between which it was listed. */
 export interface FinishedTask extends Pick<TaskView, 'id' | 'kind' | 'total' | 'unit' | 'message'> {

@@ -136,9 +136,10 @@ export class Backups {
     }
     await cluster.provided(check, () => snapshots.create(wanted, signal, writes))
     const retry = { step: 'report', status: { progress: null, error: null } } as const
-    const retries = jobs.filter(job => job.status.error).map(job => backupStep(job, retry))
+    const retries = (now: ClusterState) =>
+      jobs.filter(job => jobRecord(now, job).status.error).map(job => backupStep(job, retry))
     // The backups are queued, and a job also retries by itself.
-    await cluster.change(retries).catch(() => undefined)
+    if (jobs.some(job => job.status.error)) await cluster.change(retries).catch(() => undefined)
     return { snapshot, task }
   }
 

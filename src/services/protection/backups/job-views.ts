@@ -26,7 +26,7 @@ import {
   verifyStatus,
   volumeById,
 } from '../../../state/sites.ts'
-import { isWaiting, type Placement } from '../jobs/queues.ts'
+import { isWaiting, type Placement } from '../../tasks/queues.ts'
 import { type JobView, jobView } from '../mirrors/mirror-view.ts'
 import { fullName } from './format/layout.ts'
 import type { Range } from './format/ranges.ts'

@@ -236,7 +236,9 @@ export class Restores {
         ],
       }
     }
-    await createVolumes(cluster, decide, id => cluster.change(restoreStep(id, { step: 'cancel' })))
+    // No other restore can have the ID of this new volume.
+    const cancel = (id: number) => cluster.change(() => restoreStep(id, { step: 'cancel' }))
+    await createVolumes(cluster, decide, cancel)
   }
 }
 

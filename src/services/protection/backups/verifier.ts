@@ -8,7 +8,8 @@ import { whileTicking } from '../../../common/ticking.ts'
 import type { Command, VerifyStep } from '../../../data/command.ts'
 import type { ClusterState, VerifyJobRecord, VerifySchedule } from '../../../data/state.ts'
 import { verifyDueMs, verifyJobId, volumeById } from '../../../state/sites.ts'
-import type { Attempt, Job, SiteContext } from '../jobs/job.ts'
+import type { Attempt, Job } from '../../tasks/job.ts'
+import type { SiteContext } from '../jobs/job.ts'
 import type { Archive, Link } from './format/archive.ts'
 import { isConfirmed } from './format/catalog.ts'
 import { type BackupId, fullName, type Part, type Position, partPrefix } from './format/layout.ts'
@@ -53,6 +54,12 @@ interface Reading {
 
 function verifyStep(target: string, change: VerifyStep): Command {
   return { type: 'change_verification', target, change }
+}
+
+/** Returns a step of the pass that began with `job`, or none if another peer has finished that pass. */
+function withinPass(state: ClusterState, job: VerifyJobRecord, change: VerifyStep): Command[] {
+  const now = state.sites.verifications.find(one => one.target === job.target)
+  return now?.finished_ms === job.finished_ms ? [verifyStep(job.target, change)] : []
 }
 
 /** Plans and runs the verifications. */
@@ -166,7 +173,7 @@ export class Verifier {
     const checkpoint = async () => {
       const { position } = reading
       if (position === recorded || attempt.signal.aborted) return
-      await cluster.change(verifyStep(job.target, { step: 'advance', position }))
+      await cluster.change(now => withinPass(now, job, { step: 'advance', position }))
       recorded = position
       attempt.hasAdvanced = true
     }
@@ -188,7 +195,7 @@ export class Verifier {
       await new FormerChains(cluster, archive).check(volumeById(state, volume))
     await refuseMissing(state, jobs, archive)
     attempt.signal.throwIfAborted()
-    await cluster.change(verifyStep(job.target, { step: 'finish' }))
+    await cluster.change(now => withinPass(now, job, { step: 'finish' }))
   }
 
   /** Reads the parts in the order of their keys, at `limit` bytes per second, and moves the position. */

@@ -1,87 +1,23 @@
-// Defines a job, which `JobRunner` runs, and the steps that the jobs of mirrors, backups and restores
-// have in common.
+// What the jobs of mirrors, backups and restores have in common: their dependencies, and their access to
+// snapshots.
 
-import type { Timing } from '../../../common/calendar.ts'
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import type { Excerpt } from '../../../common/excerpt.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { Applied, JobExport } from '../../../data/command.ts'
-import type { ClusterState, JobStatus, SnapshotRecord, VolumeRecord } from '../../../data/state.ts'
-import type { Writes } from '../../../data/transaction.ts'
+import type { ClusterState, SnapshotRecord, VolumeRecord } from '../../../data/state.ts'
 import { native, type StreamOrigin, type Transfer, type TransferExport } from '../../../native.ts'
 import type {
   ClusterRestoreProgress,
   ClusterRestoreRequest,
 } from '../../../state/documents/cluster-restore.ts'
 import { canonicalName } from '../../../state/exports/held-names.ts'
-import { volumeWithId } from '../../../state/lookups.ts'
 import type { History } from '../../cluster/history.ts'
 import type { Secrets } from '../../credentials/secrets.ts'
 import { describeDelay } from '../../volume/snapshots/cut.ts'
 import type { Snapshots } from '../../volume/snapshots/snapshots.ts'
 import type { Sessions } from '../../volume/transfers/sessions.ts'
-import type { Limit } from './bandwidth.ts'
-
-/** A snapshot that has been pending for this long yields to a new one (`GROUP_TIMEOUT_MS` in Rust). */
-const pendingSnapshotMsMax = 30_000
-const snapshotTriesMax = 10
-
-/**
- * A backup, restore, verification or mirror transfer that the cluster state asks for. An attempt
- * may be interrupted and repeated at any point.
- */
-export interface Job {
-  id: string
-  kind: 'mirror' | 'backup' | 'restore' | 'verify' | 'upkeep' | 'cleanup' | 'rebuild'
-  /**
-   * The backup target or the remote cluster that the job talks to. Each has its own limit of
-   * running jobs, because it may hang.
-   */
-  destination: string
-  /**
-   * The key that selects the peer which runs the job, so that jobs with the same key run on the
-   * same peer. By default it is the `id`.
-   */
-  runnerKey?: string | undefined
-  /**
-   * The bandwidth limits that `Attempt.pace` applies to this job. The other jobs that share one of
-   * them at the same time must have the same `runnerKey`.
-   */
-  limits?: readonly Limit[]
-  /** The facts that decide the job's place in its queue; see `deadlineOf`. */
-  urgency?: {
-    /**
-     * The cluster time at which the data that the job copies was captured. Without it, the job has
-     * no deadline.
-     */
-    sinceMs?: number
-    timings?: readonly Timing[]
-    /** The size of the job's volumes in bytes. */
-    bytes: number
-  }
-  /** The ID of its volume, if it has only one. */
-  volume?: number
-  /** The cluster time from which the job should run. */
-  dueMs: number
-  /** A text that describes the job's work. A running attempt is interrupted when it changes. */
-  version: string
-  status: JobStatus
-  /** Returns the writes that record a status. */
-  report: (status: JobStatus) => Writes | Promise<Writes>
-  run: (attempt: Attempt) => Promise<void>
-}
-
-/** One attempt to run a job. */
-export interface Attempt {
-  signal: AbortSignal
-  /** Returns the bytes done and the total. The job replaces it while it moves data. */
-  progress: () => [done: number, total: number] | null
-  /** Waits until the job's limits permit to transfer `bytes`. It throws when `signal` aborts. */
-  pace: (bytes: number) => Promise<void>
-  /** Set by the job if the previous attempt has made durable progress, which restarts the backoff. */
-  hasAdvanced: boolean
-}
 
 /** The dependencies of all jobs and their services. */
 export interface SiteContext {
@@ -191,31 +127,4 @@ export async function awaitSealed(cluster: ClusterPort, applied: Applied, signal
     why: describeDelay(last, applied.group),
     next: 'check that the volumes can serve I/O: shoal status',
   })
-}
-
-/**
- * Runs `work`, and repeats it if the cluster rejects its snapshot because another one of the volume is
- * pending. Schedules, mirrors and users take snapshots independently, so that is no failure.
- * @throws the error of `work`, including that rejection if other snapshots keep coming first.
- */
-export async function afterOtherSnapshots(
-  cluster: ClusterPort,
-  signal: AbortSignal,
-  work: () => Promise<void>,
-): Promise<void> {
-  for (let count = 1; ; count++) {
-    try {
-      return await work()
-    } catch (thrown) {
-      const data = thrown instanceof ShoalError ? thrown.data : null
-      const isBehindSnapshot = data?.code === 'in_use' && data.by === 'snapshot'
-      if (!isBehindSnapshot || count === snapshotTriesMax) throw thrown
-      await cluster.until(pendingSnapshotMsMax, async () => {
-        signal.throwIfAborted()
-        const snapshots = volumeWithId(await cluster.state(), Number(data.id))?.tree.snapshots
-        const other = snapshots?.find(one => one.id === data.by_id)
-        return other?.state === 'pending' ? undefined : true
-      })
-    }
-  }
 }

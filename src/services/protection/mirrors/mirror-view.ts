@@ -16,7 +16,7 @@ import {
   snapshotWith,
   volumeById,
 } from '../../../state/sites.ts'
-import { isWaiting } from '../jobs/queues.ts'
+import { isWaiting } from '../../tasks/queues.ts'
 import { partnerOf } from './partner-ids.ts'
 import { dueMsOf, isRequested, mirrorPlacement } from './points.ts'
 

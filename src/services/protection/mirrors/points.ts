@@ -14,9 +14,9 @@ import {
 import { precedesAcceptedLoss } from '../../../state/documents/accepted-loss.ts'
 import { precedesStep } from '../../../state/documents/time-steps.ts'
 import { memberIdentity, mirrorJobId, snapshotWith, volumeById } from '../../../state/sites.ts'
+import type { Placement } from '../../tasks/queues.ts'
 import { chainOf } from '../../volume/transfers/stream-ends.ts'
 import type { Span } from '../jobs/job.ts'
-import type { Placement } from '../jobs/queues.ts'
 
 /** The most recovery points that one side of a mirror reports, besides those that it holds. */
 const pointsMax = 256

@@ -16,15 +16,14 @@ import { countLosses, LossRecorder } from '../../../state/documents/accepted-los
 import { canonicalName } from '../../../state/exports/held-names.ts'
 import { refuseIfReceiving } from '../../../state/exports/transfer-exports.ts'
 import { memberIdentity, volumeById } from '../../../state/sites.ts'
+import type { Attempt, Job } from '../../tasks/job.ts'
 import { newIdentity } from '../../volume/snapshots/cut.ts'
 import { refuseIfConverting } from '../../volume/snapshots/guards.ts'
 import { readIndexUsage, refuseFullIndex } from '../../volume/snapshots/space.ts'
 import { chainOf } from '../../volume/transfers/stream-ends.ts'
 import {
-  type Attempt,
   awaitSealed,
   inBackground,
-  type Job,
   originOf,
   type SiteContext,
   type Span,

@@ -10,9 +10,9 @@ import {
   latestRestore,
 } from '../../../../state/documents/cluster-restore.ts'
 import { type Ending, toTaskError } from '../../../../state/documents/tasks.ts'
+import { jobsWait } from '../../../tasks/job-status.ts'
 import type { TaskKind, Wait } from '../../../tasks/task-kind.ts'
 import type { SiteContext } from '../../jobs/job.ts'
-import { jobsWait } from '../../jobs/job-wait.ts'
 
 /** What the cancellation of a rebuild leaves. */
 export const cancelledRebuild = 'what is back stays, and the restores that have begun continue'

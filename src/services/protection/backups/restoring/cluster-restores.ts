@@ -17,9 +17,10 @@ import {
 } from '../../../../state/documents/cluster-restore.ts'
 import { newTaskId, startTask } from '../../../../state/documents/tasks.ts'
 import { ownSchedules, scheduleWrites } from '../../../../state/schedules/records.ts'
+import type { Job } from '../../../tasks/job.ts'
 import type { TaskKind } from '../../../tasks/task-kind.ts'
 import { settleFollowers } from '../../../tasks/task-steps.ts'
-import type { Job, SiteContext } from '../../jobs/job.ts'
+import type { SiteContext } from '../../jobs/job.ts'
 import { withheldSchedules } from '../format/settings.ts'
 import { findTarget } from '../targets/target-records.ts'
 import { clusterRestoreTask } from './cluster-restore-task.ts'
@@ -109,14 +110,8 @@ export class ClusterRestores {
       dueMs: 0,
       version: record.id,
       status: { progress: null, error: record.error },
-      report: async ({ error }) => {
-        const now = await cluster.state()
-        const next = withFields(clusterRestores.get(now, latestRestore), { error })
-        return {
-          type: 'write_documents',
-          writes: [clusterRestores.write(now, latestRestore, next)],
-        }
-      },
+      report: ({ error }, now) =>
+        clusterRestores.edit(latestRestore, old => withFields(old, { error }))(now),
       run: async ({ signal }) => {
         if (record.request.take_over) await this.#releaseSchedules()
         await restoreCluster(record.request, save, signal)

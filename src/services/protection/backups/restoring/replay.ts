@@ -3,7 +3,8 @@
 import { invariant } from '../../../../common/invariant.ts'
 import type { RestoreJobRecord } from '../../../../data/state.ts'
 import { type TransferExport, unwrap } from '../../../../native.ts'
-import { type Attempt, inBackground, whileOpen } from '../../jobs/job.ts'
+import type { Attempt } from '../../../tasks/job.ts'
+import { inBackground, whileOpen } from '../../jobs/job.ts'
 import type { Archive, Link } from '../format/archive.ts'
 import type { Changes } from '../format/layout.ts'
 import type { Content } from '../format/parts.ts'
@@ -45,6 +46,8 @@ export interface ReplayInit {
   compress: () => Promise<void>
   /** Throws unless the restore skips damage. `why` describes that damage. */
   refuseUnlessSkipping: (why: string) => void
+  /** Throws unless `target` is still the export of this attempt. */
+  refuseIfSuperseded: () => Promise<void>
 }
 
 /** One attempt to apply a chain. */
@@ -98,8 +101,9 @@ export class Replay {
   }
 
   async #write(step: PlannedStep, { part, ranges }: Content, within: Range[]): Promise<void> {
-    const { job, target, attempt } = this.#init
-    unwrap(await whileOpen(part, attempt.signal, () => part.write(target, within.map(boundsOf))))
+    const { job, target, attempt, refuseIfSuperseded } = this.#init
+    const write = () => refuseIfSuperseded().then(() => part.write(target, within.map(boundsOf)))
+    unwrap(await whileOpen(part, attempt.signal, write))
     // A part that overwrites a lost range makes it good.
     job.missing = mergeRanges(subtract(job.missing, intersect(ranges, within)))
     if (step.hidesOlder)
@@ -118,6 +122,7 @@ export class Replay {
       refuseUnlessSkipping(`the object ${step.part.key} fails its checks`)
     }
     const lost = await this.#listed(step, within)
+    await this.#init.refuseIfSuperseded()
     if (step.link.sequence < 0)
       await inBackground(attempt.signal, null, async one =>
         unwrap(await one.clear(target, lost.map(boundsOf))),

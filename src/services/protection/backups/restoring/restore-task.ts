@@ -1,5 +1,5 @@
 // The task of a restore of one volume or of a group (docs/internals/tasks.md). It starts the restores that
-// its request could not start in one commit. `Restorer` does the work. One commit ends all restores of
+// its request could not start in one commit. `Restorer` has their jobs. One commit ends all restores of
 // a task and the task itself, so no volume of a group can be used before the others.
 
 import { ShoalError } from '../../../../common/errors.ts'
@@ -17,8 +17,9 @@ import {
   taskRecords,
   toTaskError,
 } from '../../../../state/documents/tasks.ts'
-import { CancelledElsewhere, type RunningTask, type TaskKind } from '../../../tasks/task-kind.ts'
-import { jobsWait } from '../../jobs/job-wait.ts'
+import type { Job } from '../../../tasks/job.ts'
+import { jobsWait } from '../../../tasks/job-status.ts'
+import type { RunningTask, TaskKind } from '../../../tasks/task-kind.ts'
 import { noteRemark } from './restore-remarks.ts'
 
 /** The options of the restores that a task starts itself. */
@@ -54,13 +55,19 @@ export interface RestoreTaskContext {
   start: (
     wanted: RestoreOptions & { volume: string; name: string; link: RestoreLink },
   ) => Promise<unknown>
+  /** Returns the jobs that write these restores. */
+  jobs: (state: ClusterState, restores: readonly RestoreJobRecord[]) => Job[]
 }
 
 /** The task of each running restore, by the ID of its volume. */
 const links = new Collection<RestoreLink>('restore-task')
 
 /** Returns the kind of task that restores backups. */
-export function restoreTask({ cluster, start }: RestoreTaskContext): TaskKind<RestoreRequest> {
+export function restoreTask({
+  cluster,
+  start,
+  jobs,
+}: RestoreTaskContext): TaskKind<RestoreRequest> {
   const startMembers = async ({ id, data }: RunningTask<RestoreRequest>) => {
     for (const [member, [volume, name]] of data.members.entries()) {
       const state = await cluster.state()
@@ -79,17 +86,21 @@ export function restoreTask({ cluster, start }: RestoreTaskContext): TaskKind<Re
         undo: ({ id }) =>
           cluster.change(state => {
             const task = taskRecords.get(state, id) as TaskRecord<RestoreRequest>
-            const jobs = runningOf(state, id)
-            return [...conclude(state, task, jobs, task.ending!), ...jobs.map(cancellationOf)]
+            const begun = runningOf(state, id)
+            return [...conclude(state, task, begun, task.ending!), ...begun.map(cancellationOf)]
           }),
       },
       {
         title: 'restoring',
         waitsFor: (state, { members }, id) => {
-          const jobs = runningOf(state, id)
-          return jobs.length === members.length ? jobsWait('restoring', jobs) : undefined
+          const begun = runningOf(state, id)
+          return begun.length === members.length ? jobsWait('restoring', begun) : undefined
         },
-        run: () => Promise.reject(new CancelledElsewhere()),
+        jobs: (state, tasks) =>
+          jobs(
+            state,
+            tasks.flatMap(({ id }) => runningOf(state, id)),
+          ),
       },
     ],
     cancellation: () =>

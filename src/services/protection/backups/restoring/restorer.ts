@@ -8,12 +8,14 @@ import { mutant } from '../../../../common/mutants.ts'
 import { timeStamp } from '../../../../common/names.ts'
 import { whileTicking } from '../../../../common/ticking.ts'
 import { formatSize } from '../../../../common/units.ts'
-import type { Command, RestoreStep } from '../../../../data/command.ts'
+import type { Applied, Command, RestoreStep } from '../../../../data/command.ts'
 import type { ClusterState, PlannedSnapshot, RestoreJobRecord } from '../../../../data/state.ts'
 import { unwrap } from '../../../../native.ts'
 import { interruptsCopy, startCopy } from '../../../../state/documents/accepted-loss.ts'
 import { toTaskError } from '../../../../state/documents/tasks.ts'
 import { canonicalName } from '../../../../state/exports/held-names.ts'
+import { transferOf } from '../../../../state/exports/transfer-exports.ts'
+import { exportsOfVolume } from '../../../../state/lookups.ts'
 import {
   restoreJobId,
   snapshotWith,
@@ -21,18 +23,12 @@ import {
   verifyJobId,
   volumeById,
 } from '../../../../state/sites.ts'
+import type { Limit } from '../../../tasks/bandwidth.ts'
+import type { Attempt, Job } from '../../../tasks/job.ts'
+import type { Placement } from '../../../tasks/queues.ts'
 import { Compression } from '../../../volume/compression.ts'
 import { readIndexUsage, refuseFullIndex } from '../../../volume/snapshots/space.ts'
-import type { Limit } from '../../jobs/bandwidth.ts'
-import {
-  type Attempt,
-  awaitSealed,
-  inBackground,
-  type Job,
-  jobExport,
-  type SiteContext,
-} from '../../jobs/job.ts'
-import type { Placement } from '../../jobs/queues.ts'
+import { awaitSealed, inBackground, jobExport, type SiteContext } from '../../jobs/job.ts'
 import { type Archive, type Chain, linksOf } from '../format/archive.ts'
 import { type BackupId, fullName, manifestPrefix } from '../format/layout.ts'
 import { boundsOf, clip, type Range } from '../format/ranges.ts'
@@ -109,6 +105,18 @@ function isApplied({ position, source }: RestoreJobRecord): boolean {
   return position[0] > source.sequence
 }
 
+/** Returns a restore as `state` has it, unless it has ended. Its volume may have another by now. */
+function presentOf(state: ClusterState, job: RestoreJobRecord): RestoreJobRecord | undefined {
+  const now = state.sites.restores.find(one => one.volume === job.volume && !one.is_done)
+  return isDeepStrictEqual([now?.source, now?.in_place], [job.source, job.in_place])
+    ? now
+    : undefined
+}
+
+function supersededError(): ShoalError {
+  return new ShoalError('conflict', 'the restore has ended, or continues on another peer')
+}
+
 /** Returns where a restore runs. */
 export function restorePlacement(job: RestoreJobRecord): Placement {
   return { id: restoreJobId(job), kind: 'restore', destination: job.source.target }
@@ -132,17 +140,19 @@ export class Restorer {
     this.#targets = targets
   }
 
-  jobs(state: ClusterState): Job[] {
+  /** Returns the jobs of those `restores` that have work. */
+  jobs(state: ClusterState, restores: readonly RestoreJobRecord[]): Job[] {
     const { sites } = state
     const endsGroup = (job: RestoreJobRecord) => {
       const members = jointRestores(state, job)
       const haveBegun = members.length === groupSizeOf(state, job)
       return members[0] === job && haveBegun && members.every(isApplied)
     }
-    return sites.restores
+    return restores
       .filter(job => !job.is_done && (!isApplied(job) || endsGroup(job)))
       .map(job => ({
         ...restorePlacement(job),
+        task: taskOfRestore(state, job)?.id,
         urgency: { bytes: volumeById(state, job.volume).size_bytes },
         volume: job.volume,
         dueMs: 0,
@@ -166,9 +176,9 @@ export class Restorer {
     const archive = await this.#targets.open(members[0]!.source.target)
     await sessions.run(signal, async transfer => {
       const opened = jobExport(this.#context, transfer)
-      for (const { volume, source } of members) {
-        await cluster.change(restoreStep(volume, { step: 'open', export: opened }))
-        await inheritLineage(cluster, archive, source, volume)
+      for (const member of members) {
+        await this.#apply(member, { step: 'open', export: opened })
+        await inheritLineage(cluster, archive, member.source, member.volume)
       }
       await cluster.change(state => {
         const advance = (job: RestoreJobRecord, is_done: boolean) => {
@@ -208,15 +218,23 @@ export class Restorer {
       ? damage
       : vanishedError(source)
     await this.#context.cluster.change(state => {
-      // The volume may have another restore by now.
-      const now = state.sites.restores.find(one => one.volume === job.volume)
-      const isSame = isDeepStrictEqual([now?.source, now?.in_place], [job.source, job.in_place])
-      if (!isSame || !taskOfRestore(state, job)) throw error
-      return abandonRestores(state, now!, { state: 'failed', error: toTaskError(error) })
+      const now = presentOf(state, job)
+      if (!now || !taskOfRestore(state, job)) throw error
+      return abandonRestores(state, now, { state: 'failed', error: toTaskError(error) })
     })
   }
 
-  async #endTest({ volume, source }: RestoreJobRecord, failure: string | null): Promise<void> {
+  /** Applies a step that names no transfer. @throws ShoalError `conflict` if the restore has ended. */
+  async #apply(job: RestoreJobRecord, step: RestoreStep): Promise<Applied> {
+    const applied = await this.#context.cluster.change(state => {
+      if (!presentOf(state, job)) throw supersededError()
+      return restoreStep(job.volume, step)
+    })
+    return applied!
+  }
+
+  async #endTest(job: RestoreJobRecord, failure: string | null): Promise<void> {
+    const { source } = job
     const { cluster } = this.#context
     const what = `the test restore of ${fullName(source.target, source)}`
     await cluster.recordEvent({
@@ -225,12 +243,12 @@ export class Restorer {
       subject: `backup target ${source.target}`,
       message: failure ? `${what} has failed: ${failure.slice(0, 250)}` : `${what} has passed`,
     })
-    await cluster.change(restoreStep(volume, { step: 'cancel' }))
+    await this.#apply(job, { step: 'cancel' })
   }
 
   /** Takes a snapshot of a restore in place, unless an earlier attempt has. */
   async #takeSnapshot(
-    volume: number,
+    job: RestoreJobRecord,
     { identity }: PlannedSnapshot,
     step: RestoreStep,
     signal: AbortSignal,
@@ -238,40 +256,42 @@ export class Restorer {
     const { cluster } = this.#context
     await cluster.catchUp()
     const state = await cluster.state()
-    const record = volumeById(state, volume)
+    const record = volumeById(state, job.volume)
     if (snapshotWith(record, identity)) return
     refuseFullIndex(state, record.policy, await readIndexUsage(cluster))
-    await awaitSealed(cluster, await cluster.change(restoreStep(volume, step)), signal)
+    await awaitSealed(cluster, await this.#apply(job, step), signal)
   }
 
-  async #restore({ volume, source, in_place }: RestoreJobRecord, attempt: Attempt): Promise<void> {
+  async #restore(planned: RestoreJobRecord, attempt: Attempt): Promise<void> {
+    const { volume, source, in_place } = planned
     const { cluster, sessions, socketPath } = this.#context
     const archive = await this.#targets.open(source.target)
     const chain = await archive.chain(source)
     await new DamageLog(cluster, archive).addGaps(source, chain)
-    if (in_place) await this.#takeSnapshot(volume, in_place.saved, { step: 'save' }, attempt.signal)
+    if (in_place)
+      await this.#takeSnapshot(planned, in_place.saved, { step: 'save' }, attempt.signal)
     await sessions.run(attempt.signal, async transfer => {
-      await cluster.change(
-        restoreStep(volume, { step: 'open', export: jobExport(this.#context, transfer) }),
-      )
+      await this.#apply(planned, { step: 'open', export: jobExport(this.#context, transfer) })
       // No earlier attempt can advance any more, so this position is the final one.
       const state = await cluster.state()
-      const job = structuredClone(state.sites.restores.find(one => one.volume === volume)!)
+      const job = structuredClone(presentOf(state, planned))
+      if (!job) throw supersededError()
       const name = canonicalName(volumeById(state, volume))
       const progress = (is_done: boolean) => {
         const { position, missing } = job
         return restoreStep(volume, { step: 'advance', transfer, position, missing, is_done })
       }
-      const advance = (is_done: boolean) => cluster.change(progress(is_done))
+      // The cluster rejects this step unless it names the newest transfer.
+      const advance = (is_done: boolean) => cluster.change(() => progress(is_done))
       if (interruptsCopy(state, [volume])) {
         Object.assign(job, { position: [0, 0], missing: [] })
-        await cluster.change([startCopy(state, [volume]), progress(false)])
+        await cluster.change(now => [startCopy(now, [volume]), progress(false)])
       }
       const target = { socket: socketPath, name }
       await whileTicking(
         checkpointMs,
         () => advance(false),
-        () => this.#writeData({ state, archive, chain, job, target }, attempt),
+        () => this.#writeData({ state, archive, chain, job, target }, transfer, attempt),
       )
       await this.#refuseInterrupted(volume)
       let waitsForGroup = groupSizeOf(state, job) > 1
@@ -284,7 +304,7 @@ export class Restorer {
         // The next attempt must know the missing ranges of a snapshot that exists.
         await advance(false)
         await this.#takeSnapshot(
-          volume,
+          planned,
           in_place.result,
           { step: 'seal', transfer },
           attempt.signal,
@@ -321,7 +341,7 @@ export class Restorer {
   }
 
   /** Updates the position and the missing ranges in the job of `restore`. */
-  async #writeData(restore: Comparison, attempt: Attempt): Promise<void> {
+  async #writeData(restore: Comparison, transfer: string, attempt: Attempt): Promise<void> {
     const { cluster } = this.#context
     const { state, archive, chain, job, target } = restore
     const { source } = job
@@ -332,6 +352,12 @@ export class Restorer {
         : `run "shoal backup cancel ${volume.name}"; then `
       if (!source.skips_damage) throw damagedError(fullName(source.target, source), why, first)
     }
+    // A write finds its export by name. Once the restore has ended elsewhere, a client's may have that name.
+    const refuseIfSuperseded = async () => {
+      if (mutant('TaskWritesToSuccessor')) return
+      const exports = exportsOfVolume(await cluster.state(), job.volume)
+      if (!exports.some(one => transferOf(one) === transfer)) throw supersededError()
+    }
     if (!chain.isComplete) refuseUnlessSkipping(describeDamage(chain))
     const everything: Range = [0, volume.size_bytes]
     const differing = job.in_place ? await differingRanges(restore, attempt) : null
@@ -339,6 +365,7 @@ export class Restorer {
     // A full backup has no records for its holes.
     let needsClearing = Boolean(job.in_place) && job.position.every(at => at === 0)
     if (mutant('RestoreKeepsOldData')) needsClearing = false
+    await refuseIfSuperseded()
     if (needsClearing)
       await inBackground(attempt.signal, null, async one =>
         unwrap(await one.clear(target, wanted.map(boundsOf))),
@@ -348,9 +375,15 @@ export class Restorer {
     const compress = () => compression.catchUp(volume.id, attempt.signal)
     // A new volume that was created as a clone has the image already.
     const links = volume.parent && !job.in_place ? chain.links : linksOf(chain)
-    await new Replay({ ...restore, links, damage, attempt, compress, refuseUnlessSkipping }).run(
-      wanted,
-    )
+    await new Replay({
+      ...restore,
+      links,
+      damage,
+      attempt,
+      compress,
+      refuseUnlessSkipping,
+      refuseIfSuperseded,
+    }).run(wanted)
     await compression.finish(volume.id, attempt.signal)
   }
 }

@@ -102,15 +102,16 @@ export class TestRestores {
       await this.#refuseWithoutSpace(volume, policyName(state, volume.policy), unwrap(totals).data)
       return digestOf(source, signal)
     })
-    await cluster.catchUp()
-    refuseAltered(await cluster.state(), volume, to.id, target)
     const { block_size, policy } = volume
     const name = `test-restore-${systemRandom.hex(4)}`
     const key = await newKey(cluster, isEncrypted(volume))
-    await cluster.change({
-      type: 'start_restore',
-      volume: { name, size_bytes: to.size_bytes, block_size, policy, ...key },
-      source: { target, ...idOf(id), skips_damage: false, digest },
+    await cluster.change(now => {
+      refuseAltered(now, volume, to.id, target)
+      return {
+        type: 'start_restore',
+        volume: { name, size_bytes: to.size_bytes, block_size, policy, ...key },
+        source: { target, ...idOf(id), skips_damage: false, digest },
+      }
     })
     return { backup: fullName(target, id), volume: name }
   }

@@ -10,7 +10,9 @@ import { lineageOf, type Upkeep, upkeeps } from '../../../../state/documents/bac
 import { volumeWithId } from '../../../../state/lookups.ts'
 import { lockInForceMs, obligations } from '../../../../state/schedules/obligations.ts'
 import { allSchedules, namedSchedules } from '../../../../state/schedules/records.ts'
-import type { Job, SiteContext } from '../../jobs/job.ts'
+import { runnerOf } from '../../../../state/sites.ts'
+import type { Job } from '../../../tasks/job.ts'
+import type { SiteContext } from '../../jobs/job.ts'
 import { savedMirrors } from '../../mirrors/adoptions.ts'
 import type { Archive } from '../format/archive.ts'
 import type { Entry } from '../format/catalog.ts'
@@ -44,26 +46,29 @@ export class TargetUpkeep {
 
   /** Locks end by the wall clock, which also runs while the cluster is down, so only due jobs are listed. */
   jobs(state: ClusterState): Job[] {
-    const { clock } = this.#context
+    const { clock, selfId } = this.#context
     const scheduled = new Set(allSchedules(state).map(one => one.target))
     return state.sites.targets.flatMap(target => {
       const { name, sealed } = target
       const reachedMs = this.#reachedMs.get(name) ?? clock.monotonicMs()
       this.#reachedMs.set(name, reachedMs)
-      const isCheckDue = scheduled.has(name) && clock.monotonicMs() - reachedMs >= checkGapMs
+      const id = `upkeep-${name}`
+      // Only the job's own peer knows when it last reached the target.
+      const isUnchecked = scheduled.has(name) && clock.monotonicMs() - reachedMs >= checkGapMs
+      const isCheckDue = isUnchecked && runnerOf(state, id) === selfId()
       const lockMs = this.#dueLockMs(state, target)
       const savedMs = this.#dueSaveMs(state, target)
       const error = upkeeps.get(state, name)?.error ?? null
       const measures = isUsageDue(state, name)
       if ((lockMs ?? savedMs ?? error) === null && !measures && !isCheckDue) return []
       return {
-        id: `upkeep-${name}`,
+        id,
         kind: 'upkeep',
         destination: name,
         dueMs: 0,
         version: sealed,
         status: { progress: null, error },
-        report: async status => this.#patch(await this.#context.cluster.state(), target, status),
+        report: (status, now) => this.#patch(now, target, status),
         run: async ({ signal }) => {
           if (lockMs !== null) await this.#extend(target, lockMs, signal)
           if (savedMs !== null) await this.#save(target, savedMs)
@@ -124,7 +129,7 @@ export class TargetUpkeep {
     if (excerpt && !upkeeps.get(state, target.name)?.is_of_projects)
       await configurations.deleteEarlier()
     const saved = { saved_ms, saved_digest, ...(excerpt && { is_of_projects: true as const }) }
-    await cluster.change(this.#patch(await cluster.state(), target, saved))
+    await cluster.change(now => this.#patch(now, target, saved))
   }
 
   /**
@@ -169,9 +174,7 @@ export class TargetUpkeep {
       [...needed, ...pinned].sort((one, other) => one.sequence - other.sequence),
     )
     signal.throwIfAborted()
-    await cluster.change(
-      this.#patch(await cluster.state(), target, { locks: { until_ms, lock_ms } }),
-    )
+    await cluster.change(now => this.#patch(now, target, { locks: { until_ms, lock_ms } }))
   }
 
   /**

@@ -1,5 +1,5 @@
 // The task of the backups of one instant, and the changes of its record (docs/internals/backups.md).
-// `BackupWriter` does the work, and the commit that ends the last member ends the task.
+// `BackupWriter` has the jobs of its step, and the commit that ends the last member ends the task.
 
 import type { ClusterPort } from '../../../../data/cluster-port.ts'
 import type { BackupStep, Command } from '../../../../data/command.ts'
@@ -15,12 +15,15 @@ import {
 import { endTask, taskRecords } from '../../../../state/documents/tasks.ts'
 import { volumeWithId } from '../../../../state/lookups.ts'
 import { volumeById } from '../../../../state/sites.ts'
-import { CancelledElsewhere, type TaskKind, type Wait } from '../../../tasks/task-kind.ts'
-import { jobsWait } from '../../jobs/job-wait.ts'
+import { jobsWait } from '../../../tasks/job-status.ts'
+import type { Step, TaskKind, Wait } from '../../../tasks/task-kind.ts'
 import { noteLeftovers } from './leftovers.ts'
 
 /** Returns the kind of task that takes backups. */
-export function backupTask({ cluster }: { cluster: ClusterPort }): TaskKind<BackupTaskData> {
+export function backupTask(
+  { cluster }: { cluster: ClusterPort },
+  jobs: NonNullable<Step<BackupTaskData>['jobs']>,
+): TaskKind<BackupTaskData> {
   return {
     name: 'backup',
     listedAs: (state, { pending, target }) =>
@@ -29,8 +32,7 @@ export function backupTask({ cluster }: { cluster: ClusterPort }): TaskKind<Back
       {
         title: 'uploading',
         waitsFor,
-        // The members that are left have lost their snapshots or their volumes.
-        run: () => Promise.reject(new CancelledElsewhere()),
+        jobs,
         undo: ({ id, complete }) =>
           cluster.change(state => {
             const { target, pending } = taskRecords.get(state, id)!.data as BackupTaskData

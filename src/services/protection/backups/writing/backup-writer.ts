@@ -25,18 +25,12 @@ import {
 } from '../../../../state/schedules/records.ts'
 import { shortBackupSchedule } from '../../../../state/schedules/short-forms.ts'
 import { backupJobId, reservedVolumes, snapshotWith, volumeById } from '../../../../state/sites.ts'
+import type { Limit } from '../../../tasks/bandwidth.ts'
+import type { Attempt, Job } from '../../../tasks/job.ts'
+import type { Placement } from '../../../tasks/queues.ts'
 import { chainOf } from '../../../volume/transfers/stream-ends.ts'
-import type { Limit } from '../../jobs/bandwidth.ts'
-import {
-  type Attempt,
-  awaitSealed,
-  type Job,
-  type SiteContext,
-  type Span,
-  withSnapshot,
-} from '../../jobs/job.ts'
+import { awaitSealed, type SiteContext, type Span, withSnapshot } from '../../jobs/job.ts'
 import { explainLostData, shouldReplaceSnapshot } from '../../jobs/lost-data.ts'
-import type { Placement } from '../../jobs/queues.ts'
 import type { Archive } from '../format/archive.ts'
 import { type Entry, isConfirmed } from '../format/catalog.ts'
 import {
@@ -123,14 +117,18 @@ export class BackupWriter {
     this.#targets = targets
   }
 
-  jobs(state: ClusterState): Job[] {
+  /** Returns a job for each volume whose next backup belongs to one of `tasks`. */
+  jobs(state: ClusterState, tasks: readonly { id: string }[]): Job[] {
+    const ids = new Set(tasks.map(one => one.id))
     if (isOnlyOpened(state)) return []
     const reserved = reservedVolumes(state)
     const schedulesOf = backupSchedulesIn(state)
     const due = backupJobs(state).filter(
       job => queueOfJob(state, job).length > 0 && !isSuspended(state, job, reserved),
     )
-    return withoutWaitingClones(state, due).map(job => this.#jobOf(state, job, schedulesOf(job)))
+    return withoutWaitingClones(state, due)
+      .map(job => this.#jobOf(state, job, schedulesOf(job)))
+      .filter(job => ids.has(job.task!))
   }
 
   #jobOf(state: ClusterState, job: BackupJobRecord, schedules: NamedSchedule[]): Job {
@@ -149,6 +147,7 @@ export class BackupWriter {
     const sealed = state.sites.targets.find(one => one.name === target)?.sealed
     return {
       ...placementOf(job, schedules),
+      task: next.task.id,
       volume: volume.id,
       limits,
       urgency: {

@@ -8,7 +8,8 @@ import {
   type TransferExport,
   unwrap,
 } from '../../../../native.ts'
-import { type Attempt, inBackground, originOf, type Span, whileOpen } from '../../jobs/job.ts'
+import type { Attempt } from '../../../tasks/job.ts'
+import { inBackground, originOf, type Span, whileOpen } from '../../jobs/job.ts'
 import type { Archive } from '../format/archive.ts'
 import {
   type BackupId,

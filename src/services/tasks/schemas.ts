@@ -2,8 +2,8 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
-import type { ErrorCode } from '../../../common/errors.ts'
-import { Model, Nullable } from '../../../common/schemas.ts'
+import type { ErrorCode } from '../../common/errors.ts'
+import { Model, Nullable } from '../../common/schemas.ts'
 
 /** Why a task has failed, or why its last attempt has. It has the fields of the error of a request. */
 const TaskErrorSchema = Model('TaskError', {

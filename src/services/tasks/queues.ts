@@ -1,12 +1,12 @@
 // Publishes which jobs wait for their turn (docs/internals/backups.md). Only the peer that runs a job knows
 // that, so each voter keeps one document, which is empty unless it has more work than room.
-import { Collection } from '../../../data/documents.ts'
-import type { ClusterState } from '../../../data/state.ts'
-import { runnerOf } from '../../../state/sites.ts'
+import { Collection } from '../../data/documents.ts'
+import type { ClusterState } from '../../data/state.ts'
+import { runnerOf } from '../../state/sites.ts'
 import type { Job } from './job.ts'
 
 /** Where a job runs, and with which others it takes turns. */
-export type Placement = Pick<Job, 'id' | 'kind' | 'destination' | 'runnerKey'>
+export type Placement = Pick<Job, 'id' | 'kind' | 'destination' | 'runnerKey' | 'peer'>
 
 /** The IDs of the running jobs in each queue in which others wait. Those others may be thousands. */
 export type FullQueues = Record<string, string[]>
@@ -20,8 +20,8 @@ export function queueOf({ kind, destination }: Placement): string {
 }
 
 /** Returns the ID of the peer that runs a job, or null if no voter is up. */
-export function peerOf(state: ClusterState, { id, runnerKey }: Placement): number | null {
-  return runnerOf(state, runnerKey ?? id)
+export function peerOf(state: ClusterState, { id, runnerKey, peer }: Placement): number | null {
+  return peer !== undefined ? peer : runnerOf(state, runnerKey ?? id)
 }
 
 /** Returns whether a job that is due waits for its turn. */

@@ -1,13 +1,22 @@
 // Decides which jobs a peer runs when more are due than it has room for, as pure functions
 // (docs/internals/backups.md). The earliest deadline goes first, and of equal ones the smaller job.
-import { nextPeriodMs } from '../../../common/calendar.ts'
+import { nextPeriodMs } from '../../common/calendar.ts'
 import type { Job } from './job.ts'
 
 /**
  * The most jobs of each kind that run at once for one target or remote. Each has its own queue, so
  * one that hangs delays no other.
  */
-const turnsMax = { mirror: 16, backup: 4, restore: 4, verify: 1, upkeep: 1, cleanup: 1, rebuild: 1 }
+const turnsMax = {
+  step: Infinity,
+  mirror: 16,
+  backup: 4,
+  restore: 4,
+  verify: 1,
+  upkeep: 1,
+  cleanup: 1,
+  rebuild: 1,
+}
 
 /** A job that is running or due. */
 export interface Contender extends Pick<Job, 'kind' | 'urgency'> {

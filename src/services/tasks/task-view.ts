@@ -1,8 +1,7 @@
-// Defines the common form in which the API and the CLI show long-running work. The other modules in
-// this folder produce it.
+// Defines the common form in which the API and the CLI show long-running work.
 
 import type { Static } from 'typebox'
-import type { TaskProgress } from '../../../data/protocol.ts'
+import type { TaskProgress } from '../../data/protocol.ts'
 import type { TaskSchema } from './schemas.ts'
 
 /** A long-running operation. `done` and `total` are measured in `unit`. */

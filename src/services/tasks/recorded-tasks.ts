@@ -1,10 +1,10 @@
 // Shows and cancels the tasks that have a record, and their outcomes. The other tasks are derived from the
 // state of what they work on. `TaskControl` combines both.
 
-import { ShoalError } from '../../../common/errors.ts'
-import type { Caller } from '../../../common/roles.ts'
-import type { ClusterPort } from '../../../data/cluster-port.ts'
-import type { ClusterState } from '../../../data/state.ts'
+import { ShoalError } from '../../common/errors.ts'
+import type { Caller } from '../../common/roles.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { ClusterState } from '../../data/state.ts'
 import {
   cancelTask,
   isVisibleWith,
@@ -12,9 +12,9 @@ import {
   taskName,
   taskOutcomes,
   taskRecords,
-} from '../../../state/documents/tasks.ts'
-import type { TaskKind } from '../../tasks/task-kind.ts'
-import { type Task, tasksIn, waitOf } from '../../tasks/task-steps.ts'
+} from '../../state/documents/tasks.ts'
+import type { TaskKind } from './task-kind.ts'
+import { type Task, tasksIn, waitOf } from './task-steps.ts'
 import type { TaskView } from './task-view.ts'
 
 /** How long a cancellation waits for the undo. */
@@ -24,11 +24,12 @@ const unmeasured = { rate: null, eta_seconds: null, members_left: null }
 /** The service for recorded tasks. A caller with a prefix gets only those that such a caller has started. */
 export class RecordedTasks {
   readonly #cluster: ClusterPort
-  readonly #kinds: readonly TaskKind[]
+  /** All kinds of tasks. */
+  readonly kinds: readonly TaskKind[]
 
   constructor(cluster: ClusterPort, kinds: readonly TaskKind[]) {
     this.#cluster = cluster
-    this.#kinds = kinds
+    this.kinds = kinds
   }
 
   /** Returns the unfinished tasks, except those whose work is listed by itself. */
@@ -47,10 +48,6 @@ export class RecordedTasks {
       ...this.#unfinished(state, prefix).map(task => viewOf(state, task)),
     ]
     return all.sort((a, b) => a.started_at!.localeCompare(b.started_at!))
-  }
-
-  kindNames(): string[] {
-    return this.#kinds.map(one => one.name)
   }
 
   /** Returns a task or its outcome by its ID. A name without the rest of the ID finds an unfinished task. */
@@ -94,7 +91,7 @@ export class RecordedTasks {
   #order(id: string, isDryRun: boolean): Promise<string> {
     return this.#cluster.change(state => {
       const record = taskRecords.get(state, id)
-      const kind = this.#kinds.find(one => one.name === record?.kind)
+      const kind = this.kinds.find(one => one.name === record?.kind)
       if (!record || !kind) {
         throw new ShoalError('refused', `${id} has already ended`, {
           next: `see its outcome: shoal task show ${id}`,
@@ -113,7 +110,7 @@ export class RecordedTasks {
   }
 
   #unfinished(state: ClusterState, prefix: Caller['prefix']): Task[] {
-    return tasksIn(state, this.#kinds).filter(({ record }) => isVisibleWith(state, prefix, record))
+    return tasksIn(state, this.kinds).filter(({ record }) => isVisibleWith(state, prefix, record))
   }
 }
 

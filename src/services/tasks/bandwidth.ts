@@ -1,6 +1,6 @@
 // Shares limits of bandwidth among the jobs of one peer (docs/internals/backups.md). All jobs under one
 // limit run on the same peer, so this bounds their sum in the whole cluster.
-import { type Clock, sleep } from '../../../common/clock.ts'
+import { type Clock, sleep } from '../../common/clock.ts'
 
 /** A rate in bytes per second. The jobs that name the same `key` share it. */
 export interface Limit {
