@@ -55,9 +55,9 @@ export function decodeSummary(message: Uint8Array): SummaryEntry[] {
   const entries: SummaryEntry[] = []
   for (let index = 0; index < count; index++) {
     const kind = from.u8()
-    const origin = { peer: from.u64(), incarnation: from.u64(), sequence: from.u64() }
+    const [peer, incarnation, sequence] = [from.u64(), from.u64(), from.u64()]
     // Skip kinds that a later version added; this peer has no such records to send.
-    if (kind >= 1 && kind <= 3) entries.push({ kind: kindOf(kind), ...origin })
+    if (kind >= 1 && kind <= 3) entries.push({ kind: kindOf(kind), peer, incarnation, sequence })
   }
   return entries
 }

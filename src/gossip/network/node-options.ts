@@ -6,7 +6,7 @@ import { type GossipSub, type GossipSubComponents, gossipsub } from '@libp2p/gos
 import { createTopicScoreParams } from '@libp2p/gossipsub/score'
 import type { PublishOpts } from '@libp2p/gossipsub/types'
 import { type Identify, identify } from '@libp2p/identify'
-import type { ConnectionGater, MultiaddrConnection, PrivateKey } from '@libp2p/interface'
+import type { ConnectionGater, Logger, MultiaddrConnection, PrivateKey } from '@libp2p/interface'
 import { noise } from '@libp2p/noise'
 import { type Ping, ping } from '@libp2p/ping'
 import { tcp } from '@libp2p/tcp'
@@ -80,6 +80,15 @@ const rpcLimits = {
   maxPeerInfos: 0,
 }
 
+const ignore = () => undefined
+/** libp2p's own logger allocates a dozen functions for each stream, even while it is disabled. */
+const noLog: Logger = Object.assign(() => undefined, {
+  error: ignore,
+  trace: ignore,
+  enabled: false,
+  newScope: () => noLog,
+})
+
 /** The parameters of `nodeOptions`. `listen` is a multiaddr. */
 export interface NodeSetup {
   privateKey: PrivateKey
@@ -106,6 +115,8 @@ export function nodeOptions(setup: NodeSetup): Libp2pOptions<NodeServices> {
     privateKey: setup.privateKey,
     nodeInfo: { name: 'shoal', version: setup.version, userAgent: `shoal/${setup.version}` },
     addresses: { listen: withBothFamilies(setup.listen), announceFilter: announceNone },
+    // `DEBUG=libp2p*` turns the libraries' log on.
+    ...(!process.env.DEBUG && { logger: { forComponent: () => noLog } }),
     transports: [tcp()],
     connectionEncrypters: [noise()],
     streamMuxers: [withLargeWindowUpdates(yamux({ enableKeepAlive: false }))],

@@ -7,28 +7,37 @@ import { RecordError } from './errors.ts'
  * integer.
  */
 export class ByteWriter {
-  readonly #parts: Uint8Array[] = []
+  #bytes = Buffer.alloc(256)
+  #view = viewOf(this.#bytes)
+  #length = 0
 
   u8(value: number): this {
-    return this.#number(1, view => view.setUint8(0, value))
+    const at = this.#extend(1)
+    this.#view.setUint8(at, value)
+    return this
   }
 
   u16(value: number): this {
-    return this.#number(2, view => view.setUint16(0, value, true))
+    const at = this.#extend(2)
+    this.#view.setUint16(at, value, true)
+    return this
   }
 
   u32(value: number): this {
-    return this.#number(4, view => view.setUint32(0, value, true))
+    const at = this.#extend(4)
+    this.#view.setUint32(at, value, true)
+    return this
   }
 
   u64(value: number): this {
     if (!Number.isSafeInteger(value) || value < 0)
       throw new RangeError(`${value} is not a valid u64`)
-    return this.#number(8, view => view.setBigUint64(0, BigInt(value), true))
+    return this.u32(value % 2 ** 32).u32(Math.floor(value / 2 ** 32))
   }
 
   bytes(value: Uint8Array): this {
-    this.#parts.push(value)
+    const at = this.#extend(value.length)
+    this.#bytes.set(value, at)
     return this
   }
 
@@ -44,18 +53,29 @@ export class ByteWriter {
   }
 
   get length(): number {
-    return this.#parts.reduce((sum, part) => sum + part.length, 0)
+    return this.#length
   }
 
   finish(): Uint8Array {
-    return Buffer.concat(this.#parts)
+    return this.#bytes.subarray(0, this.#length)
   }
 
-  #number(size: number, set: (view: DataView) => void): this {
-    const bytes = new Uint8Array(size)
-    set(new DataView(bytes.buffer))
-    return this.bytes(bytes)
+  /** Adds `size` bytes, and returns their offset. It may replace the buffer and its view. */
+  #extend(size: number): number {
+    const at = this.#length
+    this.#length += size
+    if (this.#length > this.#bytes.length) {
+      const larger = Buffer.alloc(2 * this.#length)
+      larger.set(this.#bytes)
+      this.#bytes = larger
+      this.#view = viewOf(larger)
+    }
+    return at
   }
+}
+
+function viewOf(bytes: Uint8Array): DataView {
+  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 }
 
 function truncateUtf8(value: string, bytesMax: number): Uint8Array {
@@ -77,7 +97,7 @@ export class ByteReader {
 
   constructor(bytes: Uint8Array) {
     this.#bytes = bytes
-    this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+    this.#view = viewOf(bytes)
   }
 
   get left(): number {
@@ -97,7 +117,8 @@ export class ByteReader {
   }
 
   u64(): number {
-    const value = Number(this.#view.getBigUint64(this.#skip(8), true))
+    const at = this.#skip(8)
+    const value = this.#view.getUint32(at, true) + this.#view.getUint32(at + 4, true) * 2 ** 32
     if (Number.isSafeInteger(value)) return value
     throw new RecordError('bad_value', 'a number is 2^53 or greater')
   }

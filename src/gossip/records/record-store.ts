@@ -20,21 +20,27 @@ export type Scope = (peer: number) => boolean
 /** The scope of all records. */
 export const everyOrigin: Scope = () => true
 
+/** Identifies a place in the store. That of a digest, which most records are, is its peer ID. */
+type Key = string | number
+
 /** The newest records of every member. It does not verify signatures. */
 export class RecordStore {
-  readonly #newest = new Map<string, StoredRecord>()
+  readonly #newest = new Map<Key, StoredRecord>()
   /** Each peer's events, oldest first. */
   readonly #events = new Map<number, StoredRecord[]>()
+  readonly #fingerprints = new Uint32Array(syncGroups)
 
   /**
    * Stores the record and returns true, unless it is a duplicate or older than what is retained.
    */
   offer(record: StoredRecord): boolean {
     if (record.body.kind === 'event') return this.#offerEvent(record)
-    const key = `${record.body.kind} ${record.origin.peer}`
+    const key = keyOf(record.body.kind, record.origin)
     const existing = this.#newest.get(key)
     if (existing && compareOrigins(record.origin, existing.origin) <= 0) return false
     this.#newest.set(key, record)
+    if (existing) this.#toggle(existing)
+    this.#toggle(record)
     return true
   }
 
@@ -45,7 +51,8 @@ export class RecordStore {
     if (at >= 0 && compareOrigins(existing[at]!.origin, record.origin) === 0) return false
     if (at === 0 && existing.length >= eventsPerPeerMax) return false
     existing.splice(at < 0 ? existing.length : at, 0, record)
-    if (existing.length > eventsPerPeerMax) existing.shift()
+    this.#toggle(record)
+    if (existing.length > eventsPerPeerMax) this.#toggle(existing.shift()!)
     this.#events.set(peer, existing)
     return true
   }
@@ -60,18 +67,14 @@ export class RecordStore {
    * the same fingerprint. A signature is as good as a hash of its record, so none is computed.
    */
   fingerprints(): Uint32Array {
-    const sums = new Uint32Array(syncGroups)
-    for (const { origin, bytes } of this.records()) {
-      const at = bytes.length - signatureBytes
-      const word =
-        bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)
-      sums[origin.peer % syncGroups]! ^= word
-    }
-    return sums
+    return this.#fingerprints.slice()
   }
 
   summary(scope: Scope = everyOrigin): SummaryEntry[] {
-    return [...this.records(scope)].map(({ body, origin }) => ({ kind: body.kind, ...origin }))
+    return Array.from(this.records(scope), ({ body, origin }) => {
+      const { peer, incarnation, sequence } = origin
+      return { kind: body.kind, peer, incarnation, sequence }
+    })
   }
 
   /**
@@ -83,7 +86,7 @@ export class RecordStore {
     bytesMax = syncRecordBytesMax,
     scope: Scope = everyOrigin,
   ): Uint8Array[] {
-    const theirs = new Map<string, SummaryEntry>()
+    const theirs = new Map<Key, SummaryEntry>()
     for (const entry of summary) theirs.set(keyOf(entry.kind, entry), entry)
     const events = oldestEvents(summary)
     const found: Uint8Array[] = []
@@ -101,9 +104,18 @@ export class RecordStore {
 
   /** Drops the records of peers that are no longer members. */
   keepOnly(isMember: (peer: number) => boolean): void {
+    for (const record of this.records(peer => !isMember(peer))) this.#toggle(record)
     for (const [key, record] of this.#newest)
       if (!isMember(record.origin.peer)) this.#newest.delete(key)
     for (const peer of this.#events.keys()) if (!isMember(peer)) this.#events.delete(peer)
+  }
+
+  /** Adds a record to the fingerprint of its group, or takes it out again. */
+  #toggle({ origin, bytes }: StoredRecord): void {
+    const at = bytes.length - signatureBytes
+    const word =
+      bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)
+    this.#fingerprints[origin.peer % syncGroups]! ^= word
   }
 }
 
@@ -111,8 +123,9 @@ export class RecordStore {
  * Returns the key under which a record is stored. Maps and digests have one key per peer, whereas
  * every event has its own.
  */
-function keyOf(kind: Kind, origin: Origin): string {
+function keyOf(kind: Kind, origin: Origin): Key {
   const { peer, incarnation, sequence } = origin
+  if (kind === 'digest') return peer
   return kind === 'event' ? `event ${peer} ${incarnation} ${sequence}` : `${kind} ${peer}`
 }
 

@@ -9,6 +9,7 @@ import {
   encodeSummary,
 } from '../../../src/gossip/anti-entropy/sync-codec.ts'
 import { eventsPerPeerMax, summaryEntriesMax } from '../../../src/gossip/limits.ts'
+import { signatureBytes } from '../../../src/gossip/membership/keys.ts'
 import { RecordError } from '../../../src/gossip/records/errors.ts'
 import { RecordStore, type StoredRecord } from '../../../src/gossip/records/record-store.ts'
 import type { Body } from '../../../src/gossip/records/types.ts'
@@ -84,6 +85,21 @@ sync('the records of former members are dropped', () => {
   store.keepOnly(peer => peer === 2)
   assert.ok([...store.records()].length > 1)
   assert.ok([...store.records()].every(record => record.origin.peer === 2))
+})
+
+sync('the fingerprints depend only on the records that are still stored', () => {
+  const [history, copy] = [new RecordStore(), new RecordStore()]
+  const random = seededRandom(5)
+  const source = new RecordStore()
+  for (let round = 0; round < 500; round++) {
+    fill(source, random, 1)
+    for (const record of source.records())
+      history.offer({ ...record, bytes: Buffer.from(random.hex(signatureBytes), 'hex') })
+  }
+  history.keepOnly(peer => peer !== 2)
+  for (const record of history.records()) copy.offer(record)
+  assert.equal(history.fingerprints(), copy.fingerprints())
+  assert.is(history.fingerprints().filter(fingerprint => fingerprint !== 0).length, 4)
 })
 
 sync('corrupt messages are rejected without allocating for their counts', () => {
