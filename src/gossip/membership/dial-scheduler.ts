@@ -23,6 +23,11 @@ export const stableConnectionMs = 5_000
 const renewalMs = 60_000
 /** The same while most members are down. This peer may then be on the smaller side of a partition. */
 const renewalInMinorityMs = 10_000
+/**
+ * The shortest time between two choices of random links. A dial that is refused ends at once, so a peer
+ * would otherwise dial hundreds of members per second while their daemons are stopped.
+ */
+const searchGapMsMin = 500
 /** How long a link is kept after a request for statistics, because `shoal top` repeats it. */
 const keepAfterMeasuringMs = 30_000
 /** The most links that one pass gives up, so that gossipsub can repair its mesh in between. */
@@ -59,6 +64,8 @@ export class DialScheduler {
   readonly #chosen = new Set<number>()
   /** The time of the last renewal, with its jitter. */
   #renewedMs: number | undefined
+  /** When the members were last searched for a random link, which takes a pass over all of them. */
+  #searchedMs = -Infinity
 
   constructor(self: number, random: Random) {
     this.#self = self
@@ -148,6 +155,9 @@ export class DialScheduler {
     const lacking = randomLinks - this.#chosen.size
     const sinceRenewalMs = nowMs - this.#renewedMs
     if (lacking <= 0 && sinceRenewalMs < renewalInMinorityMs) return []
+    const isUrgent = lacking > 0 || sinceRenewalMs >= renewalMs
+    if (nowMs - this.#searchedMs < (isUrgent ? searchGapMsMin : renewalInMinorityMs)) return []
+    this.#searchedMs = nowMs
     const down = members.filter(peer => peer !== this.#self && isDown(peer))
     const isInMinority = 2 * down.length >= members.length
     const isReady = (peer: number) =>

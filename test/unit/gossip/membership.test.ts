@@ -94,6 +94,18 @@ test('among 1,000 peers, each keeps its successor, and replaces all its other li
   assert.ok(chosen[0]!.some(peer => !chosen[1]!.includes(peer)))
 })
 
+test('among 1,000 members that refuse connections, a peer dials only a few per second', () => {
+  const overlay = overlayOf(idsUpTo(1_000), false)
+  const scheduler = new DialScheduler(1, seededRandom(1))
+  let dials = 0
+  for (let nowMs = 0; nowMs < 10_000; nowMs += 10)
+    for (const peer of scheduler.due(overlay, nowMs)) {
+      scheduler.dialled(peer, nowMs)
+      dials++
+    }
+  assert.ok(dials >= 50 && dials <= 200, `${dials} dials in 10 s`)
+})
+
 test('the ring passes over members that are down, but the next one is still dialled', () => {
   const overlay = { ...overlayOf(idsUpTo(200), false), isDown: (peer: number) => peer < 4 }
   const due = new DialScheduler(200, seededRandom(1)).due(overlay, 0)
