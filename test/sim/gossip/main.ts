@@ -74,8 +74,11 @@ async function runFreshSeeds({ seed, peers, options }: CommandLine, forMs: numbe
 function runCommand(line: CommandLine): Promise<boolean> {
   const { seed = 1, peers, scenario, forMs, options } = line
   if (forMs !== undefined) return runFreshSeeds(line, forMs)
-  if (line.measure)
+  if (line.measure) {
+    // Noise throws and catches an error for each message, and its stack trace would be 4 % of the run.
+    Error.stackTraceLimit = 0
     return run({ ...options, seed }, world => measure(world, peers ?? 1_000, console.log))
+  }
   const traced = { ...options, seed, trace: console.log }
   return run(traced, scenario ? scenarios[scenario]!.script : world => runSeed(world, peers))
 }

@@ -23,6 +23,7 @@ export const clusterId = 'c0'.repeat(16)
 
 const port = 7441
 const disksPerPeer = 4
+const goldenRatio = (1 + Math.sqrt(5)) / 2
 const health: DiskHealth = { ...unknownHealth, verdict: 'ok' }
 
 /** A member of the simulated cluster. */
@@ -85,8 +86,9 @@ export class SimPeer {
     this.updateMembers()
     await this.run(gossip => gossip.start())
     this.publishDigest()
-    // Peers that have run for long publish at unrelated times.
-    let dueMs = world.nowMs + random.fraction() * this.#digestIntervalMs()
+    // Peers that have run for long publish at unrelated times. These are spread evenly, so that a minute
+    // has its share of the digests even if their interval is half an hour.
+    let dueMs = world.nowMs + ((this.id * goldenRatio) % 1) * this.#digestIntervalMs()
     const feed = () => {
       dueMs = Math.min(dueMs, world.nowMs + this.#digestIntervalMs())
       if (world.nowMs >= dueMs) {

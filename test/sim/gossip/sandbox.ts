@@ -20,12 +20,14 @@ class Timer {
 const x25519 = { id: Buffer.from('06032b656e', 'hex'), publicBytes: 12, privateBytes: 16 }
 const keyBytes = 32
 const remembered = new Map<string, unknown>()
-const keyNumbers = new WeakMap<object, number>()
+/** The valid signatures, with what they sign. */
+const verified = new Map<string, { key: crypto.KeyObject; data: Buffer }>()
 let isInstalled = false
 
 /** Installs the replacements, and forgets the results that the previous simulation has cached. */
 export function installSandbox(): void {
   remembered.clear()
+  verified.clear()
   if (isInstalled) return
   isInstalled = true
   replaceTime()
@@ -109,11 +111,7 @@ function replaceCryptography(): void {
       if (Buffer.isBuffer(key) && key.subarray(0, x25519.privateBytes).includes(x25519.id))
         return key.subarray(-keyBytes)
       const text = Buffer.isBuffer(key) ? key.toString('latin1') : JSON.stringify(key)
-      return remember(`${name} ${text}`, () => {
-        const created = real(input)
-        keyNumbers.set(created, remembered.size)
-        return created
-      })
+      return remember(`${name} ${text}`, () => real(input))
     })
   }
   const { verify } = crypto
@@ -121,8 +119,12 @@ function replaceCryptography(): void {
     crypto,
     'verify',
     (_, __: null, data: Buffer, key: crypto.KeyObject, signature: Buffer) => {
-      const text = Buffer.concat([data, signature]).toString('latin1')
-      return remember(`${keyNumbers.get(key)} ${text}`, () => verify(null, data, key, signature))
+      const text = Buffer.from(signature).toString('latin1')
+      const known = verified.get(text)
+      if (known?.key === key && known.data.equals(data)) return true
+      const isValid = verify(null, data, key, signature)
+      if (isValid) verified.set(text, { key, data: Buffer.from(data) })
+      return isValid
     },
   )
 }
