@@ -68,6 +68,7 @@ export const mutants = {
   GossipAnnouncesAddresses: 'a peer sends all addresses of its machine to each neighbour',
   GossipKeepsMuteLink: 'a connection that has never delivered anything stays open',
   GossipKeepsSilentLink: 'a link that has stopped delivering stays open',
+  GossipKeepsAbandonedLink: 'a link stays open although the neighbour has dialled a new one',
   GossipWithoutRing: 'messages travel only through the mesh of gossipsub',
   GossipKeepsSurplusLinks: 'the links that a measurement has opened stay open',
   GossipSyncListsAll: 'every sync lists all records',

@@ -134,6 +134,7 @@ export class ClusterGossip {
       onRecord: (bytes, sender) => this.#records.receive(bytes, sender),
       onDelta: this.#init.onDelta,
       onHeartbeat: (bytes, sender) => this.#onHeartbeat(bytes, sender),
+      onDialledBy: peerId => this.#onDialledBy(peerId),
       onOpen: (peerId, isDialler) => this.#onOpen(peerId, isDialler),
       onDelivery: peerId => this.#onDelivery(peerId),
       onClose: peerId => this.#onClose(this.#members.peerOf(peerId)),
@@ -249,6 +250,16 @@ export class ClusterGossip {
     }
     if (this.#heartbeats.isReplyOwed) this.#loop.wake()
     return 'ignore'
+  }
+
+  /**
+   * Closes a link whose reset has not arrived. gossipsub would keep sending over its connection, while
+   * the deliveries of the new one made the link look healthy.
+   */
+  #onDialledBy(peerId: string): void {
+    const peer = this.#members.peerOf(peerId)
+    if (peer !== undefined && this.#links.isAbandonedByDial(peer, this.#init.clock.monotonicMs()))
+      this.#disconnect(peer, 'the neighbour has dialled again')
   }
 
   #onOpen(peerId: string, isDialler: boolean): void {

@@ -62,6 +62,16 @@ export class LinkTable {
     return isFirst
   }
 
+  /**
+   * Returns whether a neighbour that dials this peer now must have given up their link. A younger link
+   * may only mean that both have dialled at once.
+   */
+  isAbandonedByDial(peer: number, nowMs: number): boolean {
+    if (mutant('GossipKeepsAbandonedLink')) return false
+    const link = this.#links.get(peer)
+    return link !== undefined && nowMs - link.openedMs >= setupTimeoutMs
+  }
+
   measured(peer: number, nowMs: number): void {
     const link = this.#links.get(peer)
     if (link) link.measuredMs = nowMs

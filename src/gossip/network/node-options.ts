@@ -98,6 +98,8 @@ export interface NodeSetup {
   isMember: (peerId: string) => boolean
   /** Called when an inbound connection from a non-member is refused. */
   onNonMember: (peerId: string) => void
+  /** Called when an inbound connection has proved to be a member's, before it opens. */
+  onDialledBy: (peerId: string) => void
 }
 
 /**
@@ -203,15 +205,16 @@ function scoreParams(clusterId: string) {
 /**
  * Refuses non-members as soon as the handshake reveals their key, before any other protocol runs.
  */
-function membersOnly({ isMember, onNonMember }: NodeSetup): ConnectionGater {
+function membersOnly({ isMember, onNonMember, onDialledBy }: NodeSetup): ConnectionGater {
   const isNonMember = (peerId: { toString(): string }) => !isMember(peerId.toString())
   return {
     denyDialPeer: isNonMember,
     denyDialMultiaddr: () => false,
     denyInboundEncryptedConnection: peerId => {
-      if (!isNonMember(peerId)) return false
-      onNonMember(peerId.toString())
-      return true
+      const isRefused = isNonMember(peerId)
+      if (isRefused) onNonMember(peerId.toString())
+      else onDialledBy(peerId.toString())
+      return isRefused
     },
     denyOutboundEncryptedConnection: isNonMember,
   }

@@ -46,6 +46,8 @@ export interface NodeInit {
   onDelta: OnDelta
   /** Validates and consumes a neighbour's heartbeat, which is never forwarded. */
   onHeartbeat: (bytes: Uint8Array, sender: string) => Exclude<Verdict, 'accept'>
+  /** Called when an inbound connection has proved to be a member's, before `onOpen`. */
+  onDialledBy: (peerId: string) => void
   /** Called for each new connection. The remote peer may still refuse it. */
   onOpen: (peerId: string, isDialler: boolean) => void
   /** Called when gossipsub has received a neighbour's subscriptions, or a new message from it. */
@@ -91,10 +93,10 @@ export class GossipNode {
 
   /** Creates and starts a node. Rejects if the listen address cannot be bound. */
   static async start(init: NodeInit): Promise<GossipNode> {
-    const { identity, listen, clusterId, version, isMember, onNonMember } = init
+    const { identity, listen, clusterId, version, isMember, onNonMember, onDialledBy } = init
     const raw = Buffer.concat([identity.seed, identity.publicKey])
     const privateKey = privateKeyFromRaw(raw)
-    const setup = { privateKey, listen, clusterId, version, isMember, onNonMember }
+    const setup = { privateKey, listen, clusterId, version, isMember, onNonMember, onDialledBy }
     const libp2p = await createLibp2p({ ...nodeOptions(setup), start: false })
     const node = new GossipNode(init, libp2p)
     await node.#listen()

@@ -66,6 +66,21 @@ export function reset(world: World, peer: SimPeer, count: number): void {
   }
 }
 
+/**
+ * Makes all connections of a peer lose everything permanently, while new ones work, as after a change of
+ * its address. In a large cluster, no heartbeat may then arrive for long enough to call a peer down.
+ */
+export async function orphanConnections(world: World, peer: SimPeer): Promise<void> {
+  world.trace(`fault: the connections of p${peer.id} lose everything from now on`)
+  const isLarge = world.peers.length > fullMeshMax
+  const covers: Excuse['covers'] = (observer, subject) =>
+    isLarge && (observer === peer || subject === peer)
+  await excusing(world, covers, async () => {
+    for (const socket of peer.machine.sockets)
+      for (const end of [socket, socket.other ?? socket]) end.stalledUntilMs = Infinity
+  })
+}
+
 /** Resets connections, and stalls the next new one for `ms` once it has carried `segments`. */
 export async function stallDuringSetup(
   world: World,
@@ -140,6 +155,7 @@ export const randomFaults: Record<string, (world: World) => Promise<void> | void
   oneWayLoss: world => partition(world, anySide(world), anyDuration(world), true),
   pause: world => pause(world, anyPeer(world), anyDuration(world)),
   reset: world => reset(world, anyPeer(world), world.between(1, 10)),
+  orphan: world => orphanConnections(world, anyPeer(world)),
   stall: world =>
     stallDuringSetup(world, anyPeer(world), world.between(0, 20), world.between(1_000, briefMsMax)),
   muteStream: world => muteStream(world, anyPeer(world)),

@@ -171,7 +171,7 @@ export class SimSocket extends EventEmitter {
   writableCorked = 0
   /** Called before each segment is sent. */
   onSegment: (() => void) | undefined
-  /** Until this time, nothing that it sends arrives. */
+  /** Until this time, nothing that it sends arrives. If that is never, not even a reset does. */
   stalledUntilMs = 0
   readonly #process: MachineProcess
   readonly #latencyMs: number
@@ -267,7 +267,7 @@ export class SimSocket extends EventEmitter {
 
   #sendReset(): void {
     const { network, machine } = this.#process
-    if (!network.passes(machine, this.remote)) return
+    if (!network.passes(machine, this.remote) || this.stalledUntilMs === Infinity) return
     network.kernel.after(this.#latencyMs, () => this.other?.fail('ECONNRESET'))
   }
 

@@ -6,7 +6,15 @@ import { eventsPerPeerMax, fullMeshMax } from '../../../src/gossip/limits.ts'
 import { signerOf } from '../../../src/gossip/membership/keys.ts'
 import { encodeRecord } from '../../../src/gossip/records/record-codec.ts'
 import { expectHealed, expectMeasured, expectNone, findNotUp } from './checks.ts'
-import { muteStream, partition, pause, randomFaults, restart, stallDuringSetup } from './faults.ts'
+import {
+  muteStream,
+  orphanConnections,
+  partition,
+  pause,
+  randomFaults,
+  restart,
+  stallDuringSetup,
+} from './faults.ts'
 import { clusterId, type SimPeer } from './peer.ts'
 import type { World } from './world.ts'
 
@@ -107,6 +115,14 @@ export const scenarios: Record<string, Scenario> = {
     async script(world) {
       const [peer] = await form(world, 2)
       await muteStream(world, peer!)
+      await expectHealed(world)
+    },
+  },
+  'changed-address': {
+    detects: { GossipKeepsAbandonedLink: 'false-down' },
+    async script(world) {
+      const peers = await form(world, 3)
+      await orphanConnections(world, peers[1]!)
       await expectHealed(world)
     },
   },

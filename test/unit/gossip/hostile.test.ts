@@ -106,6 +106,7 @@ async function rawMember(number: number) {
     version: '0.1.0',
     isMember: () => true,
     onNonMember: () => undefined,
+    onDialledBy: () => undefined,
   }
   return await createLibp2p(nodeOptions(setup))
 }
