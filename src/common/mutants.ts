@@ -69,6 +69,7 @@ export const mutants = {
   GossipKeepsMuteLink: 'a connection that has never delivered anything stays open',
   GossipKeepsSilentLink: 'a link that has stopped delivering stays open',
   GossipKeepsAbandonedLink: 'a link stays open although the neighbour has dialled a new one',
+  GossipTimesOutTwice: 'a member has its whole timeout again after its silent link is closed',
   GossipWithoutRing: 'messages travel only through the mesh of gossipsub',
   GossipKeepsSurplusLinks: 'the links that a measurement has opened stay open',
   GossipSyncListsAll: 'every sync lists all records',

@@ -287,7 +287,7 @@ export class ClusterGossip {
     if (!wasConnected) return
     const nowMs = this.#init.clock.monotonicMs()
     this.#dials.disconnected(peer, nowMs)
-    this.#detector.disconnected(peer, nowMs)
+    this.#detector.disconnected(peer, nowMs, this.#timeouts)
     this.#onLinksChanged()
   }
 
@@ -322,8 +322,9 @@ export class ClusterGossip {
     this.#reportPresenceChange()
     this.#syncs.tick(this.#links.connected(), nowMs)
     const isIdle = this.#members.isFullMesh && this.#announced.every(one => one.presence === 'up')
-    if (!isIdle || probe.length > 0) return tickMs
-    return Math.min(idleTickMs, Math.max(tickMs, this.#syncs.nextMs - nowMs))
+    if (!isIdle) return tickMs
+    const dueMs = Math.min(this.#syncs.nextMs, this.#links.nextReviewMs(this.#timeouts.linkMs))
+    return Math.min(idleTickMs, Math.max(tickMs, dueMs - nowMs))
   }
 
   /**

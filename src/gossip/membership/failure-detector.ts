@@ -1,7 +1,8 @@
 // A timeout-based failure detector that works from links, digests and heartbeats
 // (docs/internals/formats/gossip.md, section 5). `ClusterGossip` feeds it. Its results affect
 // the status and the fail-over of services, and never membership.
-import type { Timeouts } from './timing.ts'
+import { mutant } from '../../common/mutants.ts'
+import { redialMs, type Timeouts } from './timing.ts'
 
 /** The estimated liveness of a member. */
 export type Presence = 'unknown' | 'up' | 'suspect' | 'down'
@@ -60,9 +61,18 @@ export class FailureDetector {
       Object.assign(liveness, { isConnected: true, aliveAtMs: nowMs, leftMs: undefined })
   }
 
-  disconnected(peer: number, nowMs: number): void {
+  /**
+   * Records that the link to `peer` has closed. That counts as a sign of life, unless the link was
+   * already silent. The member then has only the time for a new dial.
+   */
+  disconnected(peer: number, nowMs: number, { linkMs, memberMs }: Timeouts): void {
     const liveness = this.#liveness.get(peer)
-    if (liveness?.isConnected) Object.assign(liveness, { isConnected: false, noticedMs: nowMs })
+    if (!liveness?.isConnected) return
+    liveness.isConnected = false
+    const wasSilent = nowMs - liveness.aliveAtMs >= linkMs
+    let graceMs = wasSilent ? Math.min(redialMs, memberMs) : memberMs
+    if (mutant('GossipTimesOutTwice')) graceMs = memberMs
+    liveness.noticedMs = Math.max(liveness.noticedMs, nowMs + graceMs - memberMs)
   }
 
   /** Records a new digest of `peer`, whichever peer forwarded it. */

@@ -102,4 +102,13 @@ export class LinkTable {
     }
     return review
   }
+
+  /** Returns the time at which `review` next probes or closes a link, unless that delivers first. */
+  nextReviewMs(silenceMs: number): number {
+    const dueMs = [...this.#links.values()].map(({ openedMs, deliveredMs, probedMs }) => {
+      if (deliveredMs === undefined) return openedMs + setupTimeoutMs
+      return probedMs === undefined ? deliveredMs + silenceMs : probedMs + requestTimeoutMs
+    })
+    return Math.min(...dueMs)
+  }
 }

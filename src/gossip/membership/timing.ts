@@ -19,7 +19,12 @@ export interface Timeouts {
   linkMs: number
 }
 
+/** The time in which a link that was closed can be dialled again, even if the first attempt stalls. */
+export const redialMs = 15_000
+
 const digestsMissedMax = 2
+/** The time by which a digest may be late in a full mesh before its link is probed. */
+const digestDelayMsMax = 5_000
 /** The time that each member adds to the interval between digests, so that peers stay mostly idle. */
 const msPerMember = 2_000
 /**
@@ -59,7 +64,16 @@ export function timeoutsOf(members: number, times: GossipTimes, hasOldPeers: boo
     const memberMs = Math.max(times.downAfterMs, ageMsMax)
     return { usesHeartbeats: true, memberMs, linkMs: heartbeatOverdueMs }
   }
-  const missedMs = digestsMissedMax * digestIntervalMs(members, times.digestMs, hasOldPeers)
-  const silenceMs = Math.max(times.downAfterMs, missedMs)
-  return { usesHeartbeats: false, memberMs: silenceMs, linkMs: silenceMs }
+  const intervalMs = digestIntervalMs(members, times.digestMs, hasOldPeers)
+  const missedMs = digestsMissedMax * intervalMs
+  // In a full mesh, a probe or a dial asks the member itself, so no second digest need be awaited.
+  const timeoutMs = (delayMs: number) => {
+    const silenceMs = members > fullMeshMax ? missedMs : Math.min(missedMs, intervalMs + delayMs)
+    return Math.max(times.downAfterMs, silenceMs)
+  }
+  return {
+    usesHeartbeats: false,
+    memberMs: timeoutMs(redialMs),
+    linkMs: timeoutMs(digestDelayMsMax),
+  }
 }

@@ -1,7 +1,7 @@
 // The checks of the gossip simulator. They judge by what the peers deliver and report, and never by the
 // state of gossip itself. `World.onPresence` has the one check that applies at all times.
 import { fullMeshMax } from '../../../src/gossip/limits.ts'
-import { timeoutsOf } from '../../../src/gossip/membership/timing.ts'
+import { digestIntervalMs } from '../../../src/gossip/membership/timing.ts'
 import { type SimPeer, times } from './peer.ts'
 import type { World } from './world.ts'
 
@@ -13,16 +13,18 @@ const deliveryMs = 1_000
 const publishersMax = 10
 
 /** Returns the time from the end of the last fault until all peers must deliver again. */
-export function healMs({ members, hasOldPeers }: World): number {
-  const { linkMs } = timeoutsOf(members.length, times, hasOldPeers)
-  return Math.max(targetMs, linkMs + repairMs)
+export function healMs(world: World): number {
+  return world.hasOldPeers ? Math.max(targetMs, oldTimeoutMs(world) + repairMs) : targetMs
 }
 
 /** Returns the time within which a peer that has died must be down for all. */
-export function detectionMs({ members, hasOldPeers }: World): number {
-  if (members.length > fullMeshMax && !hasOldPeers) return targetMs
-  const { linkMs, memberMs } = timeoutsOf(members.length, times, hasOldPeers)
-  return linkMs + repairMs + memberMs
+export function detectionMs(world: World): number {
+  return world.hasOldPeers ? 2 * oldTimeoutMs(world) + repairMs : targetMs
+}
+
+/** Returns the timeout that a peer of release 3.0 applies to a link, and then to its member. */
+function oldTimeoutMs({ members }: World): number {
+  return Math.max(times.downAfterMs, 2 * digestIntervalMs(members.length, times.digestMs, true))
 }
 
 /** Returns a running peer for which another running one is not up. */

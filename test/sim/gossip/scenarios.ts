@@ -136,6 +136,19 @@ export const scenarios: Record<string, Scenario> = {
       await expectHealed(world)
     },
   },
+  'death-after-a-digest': {
+    detects: { GossipTimesOutTwice: 'not-down' },
+    async script(world) {
+      // Members that never start make the intervals those of a large full mesh.
+      const peers = world.add(20).slice(0, 2)
+      await world.start(peers)
+      await world.sleep(10_000)
+      peers[0]!.publishDigest()
+      await world.sleep(100)
+      await peers[0]!.stop('power')
+      await expectHealed(world)
+    },
+  },
   'idle-syncs': {
     detects: { GossipSyncListsAll: 'idle-bytes' },
     async script(world) {
