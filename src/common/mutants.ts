@@ -70,6 +70,7 @@ export const mutants = {
   GossipKeepsSilentLink: 'a link that has stopped delivering stays open',
   GossipKeepsAbandonedLink: 'a link stays open although the neighbour has dialled a new one',
   GossipTimesOutTwice: 'a member has its whole timeout again after its silent link is closed',
+  GossipTrustsOneLink: 'a peer does not ask its other neighbours about a member whose link fails',
   GossipWithoutRing: 'messages travel only through the mesh of gossipsub',
   GossipKeepsSurplusLinks: 'the links that a measurement has opened stay open',
   GossipSyncListsAll: 'every sync lists all records',

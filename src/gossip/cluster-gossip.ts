@@ -139,7 +139,7 @@ export class ClusterGossip {
       onDelivery: peerId => this.#onDelivery(peerId),
       onClose: peerId => this.#onClose(this.#members.peerOf(peerId)),
       source: this.#records,
-      onSyncNews: () => this.#syncs.hadNews(clock.monotonicMs()),
+      onSyncNews: () => this.#syncs.hurry(clock.monotonicMs()),
       onStatsRequest: request => this.#survey.answer(request),
       onStatsStream: peerId => this.#onStatsStream(peerId),
       // In a full mesh a forwarded digest would be a duplicate. A peer that missed the original
@@ -320,11 +320,18 @@ export class ClusterGossip {
     this.#dial()
     this.#closeRing()
     this.#reportPresenceChange()
+    if (this.#hasSuspect()) this.#syncs.hurry(nowMs)
     this.#syncs.tick(this.#links.connected(), nowMs)
     const isIdle = this.#members.isFullMesh && this.#announced.every(one => one.presence === 'up')
     if (!isIdle) return tickMs
     const dueMs = Math.min(this.#syncs.nextMs, this.#links.nextReviewMs(this.#timeouts.linkMs))
     return Math.min(idleTickMs, Math.max(tickMs, dueMs - nowMs))
+  }
+
+  /** Returns whether a member may run although its link fails. Only syncs then bring its digests. */
+  #hasSuspect(): boolean {
+    if (mutant('GossipTrustsOneLink')) return false
+    return this.#members.isFullMesh && this.#announced.some(one => one.presence === 'suspect')
   }
 
   /**

@@ -2,8 +2,8 @@
 // section 4). `ClusterGossip` owns it, and passes in the function that runs one.
 import type { Random } from '../../common/random.ts'
 
-/** The time from a sync that has moved a record to the next one, which passes the record on. */
-const afterNewsMs = 2_000
+/** The time until a sync that has been brought forward. */
+const hurriedMs = 2_000
 
 /** Runs this peer's syncs, one at a time. All times are monotonic milliseconds. */
 export class SyncScheduler {
@@ -44,9 +44,9 @@ export class SyncScheduler {
     if (chosen !== undefined) this.enqueue(chosen)
   }
 
-  /** Brings the next sync forward, because other neighbours probably lack the same records. */
-  hadNews(nowMs: number): void {
-    this.#nextMs = Math.min(this.#nextMs, nowMs + afterNewsMs)
+  /** Brings the next sync forward, because this peer or its neighbours probably lack records. */
+  hurry(nowMs: number): void {
+    this.#nextMs = Math.min(this.#nextMs, nowMs + hurriedMs)
   }
 
   async #drain(): Promise<void> {

@@ -49,6 +49,23 @@ export async function partition(
   world.trace('the partition ends')
 }
 
+/** Drops the packets between two peers for `ms`. That is no excuse while a third one reaches both. */
+export async function blockPair(world: World, pair: readonly SimPeer[], ms: number): Promise<void> {
+  world.trace(`fault: the path between ${names(pair)} is blocked for ${ms} ms`)
+  const machines = new Set(pair.map(peer => peer.machine))
+  const cut: Cut = (from, to) => machines.has(from) && machines.has(to)
+  const isAlone = world.running.length <= 2
+  await excusing(
+    world,
+    () => isAlone,
+    async () => {
+      world.network.cuts.add(cut)
+      await world.sleep(ms)
+      world.network.cuts.delete(cut)
+    },
+  )
+}
+
 /** Pauses a process. That is no excuse for the peer itself to call others down. */
 export async function pause(world: World, peer: SimPeer, ms: number): Promise<void> {
   world.trace(`fault: p${peer.id} is paused for ${ms} ms`)
@@ -153,6 +170,7 @@ function anySide(world: World): SimPeer[] {
 export const randomFaults: Record<string, (world: World) => Promise<void> | void> = {
   partition: world => partition(world, anySide(world), anyDuration(world)),
   oneWayLoss: world => partition(world, anySide(world), anyDuration(world), true),
+  blockPair: world => blockPair(world, world.sample(world.running, 2), anyDuration(world)),
   pause: world => pause(world, anyPeer(world), anyDuration(world)),
   reset: world => reset(world, anyPeer(world), world.between(1, 10)),
   orphan: world => orphanConnections(world, anyPeer(world)),

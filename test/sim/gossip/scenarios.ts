@@ -7,6 +7,7 @@ import { signerOf } from '../../../src/gossip/membership/keys.ts'
 import { encodeRecord } from '../../../src/gossip/records/record-codec.ts'
 import { expectHealed, expectMeasured, expectNone, findNotUp } from './checks.ts'
 import {
+  blockPair,
   muteStream,
   orphanConnections,
   partition,
@@ -123,6 +124,14 @@ export const scenarios: Record<string, Scenario> = {
     async script(world) {
       const peers = await form(world, 3)
       await orphanConnections(world, peers[1]!)
+      await expectHealed(world)
+    },
+  },
+  'blocked-pair': {
+    detects: { GossipTrustsOneLink: 'false-down' },
+    async script(world) {
+      const peers = await form(world, 3)
+      await blockPair(world, peers.slice(0, 2), 300_000)
       await expectHealed(world)
     },
   },
