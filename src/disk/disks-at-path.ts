@@ -3,9 +3,12 @@
 import { realpath } from 'node:fs/promises'
 import { storesMax } from '../common/disk-size.ts'
 import { partitionsOf } from '../common/drive-labels.ts'
-import { responds } from '../common/os/unresponsive.ts'
+import { responds, statDisk } from '../common/os/unresponsive.ts'
+import type { ClusterState } from '../data/state.ts'
 import type { DiskView } from './disk-view.ts'
 import { ownPartitionsOf } from './divided-drive.ts'
+import { requireAbsolute } from './path-checks.ts'
+import { storeOfLog } from './store-labels.ts'
 
 /** A failed disk does not count, because its path may lead to its replacement. */
 const serviceStates = ['in', 'opening', 'draining']
@@ -27,6 +30,18 @@ export async function disksAtPath(
   const countsPartitions =
     isDivided || (onPartitions.length > 0 && (await ownPartitionsOf(device).catch(() => null)))
   return [...at([device]), ...(countsPartitions ? onPartitions : [])]
+}
+
+/** Returns those of `disks` whose log device is at `log`, which has the label of their store. */
+export async function disksWithLog(
+  state: ClusterState,
+  disks: readonly DiskView[],
+  log: string,
+): Promise<DiskView[]> {
+  requireAbsolute(log)
+  const stats = await statDisk(log)
+  const store = stats?.isFile() || stats?.isBlockDevice() ? await storeOfLog(log) : null
+  return disks.filter(({ id }) => state.disks.some(one => one.id === id && one.store === store))
 }
 
 async function resolve(link: string): Promise<string> {

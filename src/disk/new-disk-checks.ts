@@ -303,6 +303,24 @@ export class NewDiskChecks {
       : holding(probe, data)
   }
 
+  /** Returns each medium of a request with `wipe`, and what it holds, such as `/dev/sdb, which holds xfs`. */
+  async describeWiped({
+    path,
+    log,
+    wipe,
+  }: Pick<NewDisk, 'path' | 'log' | 'wipe'>): Promise<string[]> {
+    const wiped: string[] = []
+    for (const one of wipe ? [path, log] : []) {
+      if (one === undefined || !(await statDisk(one))) continue
+      // `wipe` also accepts a medium that cannot be searched.
+      const probe = await this.search(one).catch(() => undefined)
+      if (!probe) wiped.push(`${one}, which cannot be searched`)
+      else if (probe.found) wiped.push(`${one}, which holds ${probe.found.type}`)
+      else wiped.push(`${one}, on which no data was found`)
+    }
+    return wiped
+  }
+
   /**
    * Inspects both ends of a disk. If it cannot be opened, the error names what is using it where
    * possible.

@@ -1,20 +1,15 @@
 // Remembers what Shoal itself has left on the disks, log devices and caches that this peer has released.
 // Only their ends are erased, so a search finds data on them. They count as blank for as long as their
-// sample is unchanged. Any failure here only means that the operator must add `--wipe`.
+// digest is unchanged. Any failure here only means that the operator must add `--wipe`.
 import { readFile } from 'node:fs/promises'
 import { replaceFile } from '../common/os/replace-file.ts'
-import { runBounded } from '../common/os/unresponsive.ts'
 import type { DiskProbe } from '../data/protocol.ts'
 import { type Contents, searchContents } from './contents.ts'
+import { labelledPaths } from './store-labels.ts'
 
 const digestsMax = 256
-const headerMs = 10_000
-/** The start of a superblock, of the label of a log device, and of that of a cache. */
-const magic = 'SHOAL'
-/** Where a superblock has the path of its log device (docs/internals/formats/store.md). */
-const logPath = { start: 2048, end: 3072 }
 
-/** The file `released.json` of the peer directory, which lists the digests of the latest samples. */
+/** The file `released.json` of the peer directory, which lists the digests of the latest media. */
 export class ReleasedMedia {
   readonly #file: string
   readonly #probe: (path: string) => Promise<DiskProbe>
@@ -72,20 +67,4 @@ export class ReleasedMedia {
       .then(text => Array.from<string>(JSON.parse(text)))
       .catch(() => [])
   }
-}
-
-/** Returns `path` and the path of its log device, as far as they begin with a label of Shoal. */
-async function labelledPaths(path: string): Promise<string[]> {
-  const header = await readLabel(path)
-  if (!header) return []
-  const log = header.toString('utf8', logPath.start, logPath.end).split('\0')[0]!
-  return log.startsWith('/') && (await readLabel(log)) ? [path, log] : [path]
-}
-
-async function readLabel(path: string): Promise<Buffer | null> {
-  const args = ['-An', '-v', '-tx1', `-N${logPath.end}`, '--', path]
-  const ending = await runBounded('od', args, headerMs)
-  if (typeof ending === 'string') return null
-  const header = Buffer.from(ending.stdout.replace(/\s/g, ''), 'hex')
-  return header.toString('latin1').startsWith(magic) ? header : null
 }

@@ -3,7 +3,7 @@
 
 import { Type } from 'typebox'
 import { peerName } from '../../data/state.ts'
-import { disksAtPath } from '../../disk/disks-at-path.ts'
+import { disksAtPath, disksWithLog } from '../../disk/disks-at-path.ts'
 import {
   BlockDeviceSchema,
   DiskClass,
@@ -58,13 +58,18 @@ export const diskRoutes = {
         divided: Type.Optional(
           Type.Boolean({ description: 'include those on partitions that Shoal has not created' }),
         ),
+        log: Type.Optional(
+          Type.String({ minLength: 1, description: 'list only the disk with this log device' }),
+        ),
       }),
       reply: Type.Array(DiskSchema),
     },
     async ({ services, query }) => {
       const [{ peer }, all] = await Promise.all([services.membership.show(), services.disks.list()])
       const own = all.filter(one => one.peer === peer)
-      return disksAtPath(own, query.path, query.divided === true)
+      const found = await disksAtPath(own, query.path, query.divided === true)
+      if (query.log === undefined) return found
+      return disksWithLog(await services.cluster.state(), found, query.log)
     },
   ),
   'disk.show': define(

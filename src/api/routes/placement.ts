@@ -199,6 +199,9 @@ export const PlanSchema = Model('PlacementPlan', {
   automatic: Type.Array(Type.String({ description: 'a step that follows by itself, or does not' })),
   effects: Type.Array(EffectSchema),
   risks: Type.Array(RiskSchema),
+  wipes: Type.Optional(
+    Type.Array(Type.String({ description: 'a path that is overwritten, and what it holds' })),
+  ),
 })
 
 /** The `placement.*` routes. */
@@ -232,12 +235,10 @@ export const placementRoutes = {
         return services.placement.preview(change, bytes_per_second, allow_short)
       requireRole(caller, 'admin', 'inspecting a path')
       requireLocalCaller({ caller, services }, 'adding a disk')
-      return services.placement.preview(
-        await services.disks.additions.plan(
-          await services.disks.additions.withDefaultStores(change),
-        ),
-        bytes_per_second,
-      )
+      const { additions, checks } = services.disks
+      const addition = await additions.plan(await additions.withDefaultStores(change))
+      const plan = await services.placement.preview(addition, bytes_per_second)
+      return change.wipe ? { ...plan, wipes: await checks.describeWiped(change) } : plan
     },
   ),
   'placement.change': define(

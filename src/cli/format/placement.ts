@@ -26,7 +26,10 @@ export function formatForecast(plan: Forecast): string {
   const parts = [formatSummary(plan)]
   if (plan.effects.length > 0) parts.push(formatEffects(plan))
   if (plan.moves.length > 0) parts.push(formatMoves(plan))
-  const risks = plan.risks.map(risk => `needs confirmation: this would ${risk.message}`)
+  const risks = [
+    ...(plan.wipes ?? []).map(one => `destroy the contents of ${one}`),
+    ...plan.risks.map(risk => risk.message),
+  ].map(action => `needs confirmation: this would ${action}`)
   const remarks = [...formatAutomatic(plan), ...formatWarnings(plan), ...risks]
   return [...parts, remarks.join('\n')].filter(Boolean).join('\n\n')
 }

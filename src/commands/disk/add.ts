@@ -19,8 +19,8 @@ import { parseSize } from '../../common/units.ts'
 export default class DiskAdd extends ChangeCommand {
   static override summary = 'Add a block device, partition or file as a disk'
   static override description =
-    'A disk on which blkid or a sample of 80MiB finds data, such as the store of another cluster, ' +
-    'is refused unless --wipe is given. With --size, a file of that size is created at the ' +
+    'A disk that holds data, such as the store of another cluster, is refused unless --wipe is given. ' +
+    'A file is searched completely, and a drive with blkid and a sample of 80MiB. With --size, a file of that size is created at the ' +
     'path. A rotating disk should have a partition of an SSD as its --log device, with 0.5 % of ' +
     "the disk's size plus 8GiB. The disk is lost if its log device is. The command asks first if the disk would worsen existing volumes."
   static override examples = [
@@ -85,13 +85,12 @@ export default class DiskAdd extends ChangeCommand {
     if (flags['allow-data-loss'] && !flags.existing)
       throw new ShoalError('usage', '--allow-data-loss requires --existing')
     const api = this.client(flags)
-    const present = flags['if-absent']
-      ? await api.call('disk.find', {
-          query: { path: args.path, divided: (flags.stores ?? 1) > 1 },
-        })
-      : []
+    const query = { path: args.path, divided: (flags.stores ?? 1) > 1 }
+    const present = flags['if-absent'] ? await api.call('disk.find', { query }) : []
     if (present[0]) {
-      await requireEqual(present, wanted)
+      const hasLog = async (log: string) =>
+        (await api.call('disk.find', { query: { ...query, log } })).length > 0
+      await requireEqual(present, wanted, hasLog)
       const ids = present.map(one => one.id)
       const stores = (flags.stores !== undefined || ids.length > 1) && { stores: ids }
       const text = `${args.path} is ${ids.length > 1 ? 'the disks' : 'disk'} ${ids.join(', ')}`
@@ -110,6 +109,7 @@ export default class DiskAdd extends ChangeCommand {
     if (flags.existing) for (const risk of risks) this.note(`warning: this will ${risk}`)
     const actions = flags.existing ? [] : risks
     if (flags.wipe) actions.unshift(`destroy the contents of ${args.path}${log}${where}`)
+    for (const medium of plan?.wipes ?? []) this.note(`--wipe applies to ${medium}`)
     if (actions.length > 0) await this.confirmDestructive(actions.join('; '), args.path, flags)
     const added = await addDisk(api, {
       ...wanted,
@@ -128,17 +128,21 @@ export default class DiskAdd extends ChangeCommand {
 }
 
 /** Compares the disks at the path of `wanted` with that request. @throws ShoalError `exists`. */
-async function requireEqual(present: readonly Disk[], wanted: Body<'disk.add'>): Promise<void> {
+async function requireEqual(
+  present: readonly Disk[],
+  wanted: Body<'disk.add'>,
+  hasLog: (log: string) => Promise<boolean>,
+): Promise<void> {
+  const { path, log } = wanted
   for (const disk of present) {
-    await refuseDifferent(`disk ${disk.id} at ${wanted.path}`, wanted, disk, {
+    await refuseDifferent(`disk ${disk.id} at ${path}`, wanted, disk, {
       // It may be a link, or a drive that was divided.
       path: true,
       stores: (wanted.stores ?? present.length) === present.length,
       size: hasDiskSize(disk.size, wanted.size),
       class: (wanted.class ?? disk.class) === disk.class,
       encrypt: !wanted.encrypt || disk.encrypted,
-      // Only the data process knows the log device of a disk.
-      log: true,
+      log: log === undefined || (() => hasLog(log)),
       wipe: notKept,
       existing: notKept,
       allow_data_loss: notKept,

@@ -55,6 +55,12 @@ test('large writes go through the log device, and survive a crash', async () => 
   const flags = ['--size', '128MiB', '--class', 'hdd', '--log', file('ssd', 32 * MiB)]
   const old = (await api().call('disk.list')).find(disk => disk.peer === 'p3')!
   added = await demo.json('p3', 'disk', 'add', pathOf('hdd'), ...flags)
+  const repeat = (log: string) =>
+    demo.shoal('p3', 'disk', 'add', pathOf('hdd'), '--if-absent', '--log', pathOf(log))
+  assert.equal(
+    [(await repeat('ssd')).code, (await repeat('used')).stderr.includes('in: log')],
+    [0, true],
+  )
   await demo.json('p3', 'disk', 'drain', `${old.id}`)
   await createPolicy(api('p1'), 'three', { copies: 3, pg_count: 4 })
   await createVolume(api('p1'), 'v', 32 * MiB, 'three')

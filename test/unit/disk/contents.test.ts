@@ -1,9 +1,11 @@
 // Tests that no request formats a medium whose data lies between its ends, and that what Shoal itself has
 // left on a medium needs no `--wipe`. The data process double reports every medium as blank.
+import { execFileSync } from 'node:child_process'
 import { closeSync, ftruncateSync, openSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { formatForecast } from '../../../src/cli/format/placement.ts'
 import { describeData, searchContents } from '../../../src/disk/contents.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -79,6 +81,28 @@ test('data without a signature is found anywhere, but that of a drive test is no
   assert.is(await dataOn(medium([16 * MiB, stamp])), null)
 })
 
+test('a single byte is found anywhere in a file, whether that is sparse or preallocated', async () => {
+  const byte: Piece = [1234 * MiB + 777_777, Buffer.from('x')]
+  const found = `data at byte ${byte[0] - (byte[0] % 512)}`
+  for (const request of Object.values(requests)) {
+    const { message, why } = await failure(request(medium(byte)), 'refused')
+    assert.match(`${message} ${why}`, found)
+  }
+  const allocated = medium([40 * MiB, Buffer.alloc(MiB)])
+  execFileSync('fallocate', ['--offset', `${1200 * MiB}`, '--length', `${64 * MiB}`, allocated])
+  assert.is(await dataOn(allocated), null)
+  assert.is(await dataOn(write(allocated, byte)), found)
+})
+
+test('the dry run of --wipe names what each medium holds', async () => {
+  const [path, log] = [medium(vmfs), medium()]
+  const change = { type: 'disk_add_path', path, log, size: null, class: null, wipe: true } as const
+  const body = { change, bytes_per_second: null }
+  const text = formatForecast(await fixture.api.call('placement.plan', { body }))
+  assert.match(text, `would destroy the contents of ${path}, which holds VMFS_volume_member`)
+  assert.match(text, `would destroy the contents of ${log}, on which no data was found`)
+})
+
 test('a released disk and its log device are blank until something else writes to them', async () => {
   const { checks } = fixture.services.disks
   const label: Piece = [0, Buffer.from('SHOAL')]
@@ -88,7 +112,7 @@ test('a released disk and its log device are blank until something else writes t
     for (const path of [disk, log]) write(path, [0, Buffer.alloc(4096)])
   })
   for (const path of [disk, log]) assert.is((await checks.search(path)).found, null)
-  write(disk, [3 * MiB, Buffer.from('other')])
+  write(disk, [1234 * MiB + 777_777, Buffer.from('other')])
   assert.ok((await checks.search(disk)).found)
 
   const replaced = medium(vmfs)

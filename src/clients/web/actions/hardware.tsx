@@ -49,15 +49,10 @@ function newDisk(form: Form) {
   return { path: form.text('path'), size: form.optional('size', parseSize) }
 }
 
-async function checkNewDisk(client: ConsoleClient, peer: string, form: Form) {
+function checkNewDisk(client: ConsoleClient, peer: string, form: Form) {
   const isWiped = form.isSet('wipe')
   const change = { type: 'disk_add_path', ...newDisk(form), class: null, wipe: isWiped } as const
-  return (
-    <>
-      {isWiped && <Callout tone="warn">All data on {form.text('path')} is lost.</Callout>}
-      {await previewPlan(client, change, 0, peer)}
-    </>
-  )
+  return previewPlan(client, change, 0, peer)
 }
 
 function addCommand(peer: string, form: Form): string {

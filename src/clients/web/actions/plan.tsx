@@ -42,6 +42,9 @@ export function Plan({ plan, emptied = 0 }: { plan: Reply<'placement.plan'>; emp
           <Message text={sentence} />
         </p>
       ))}
+      {plan.wipes?.map(medium => (
+        <Callout tone="warn">This will destroy the contents of {medium}.</Callout>
+      ))}
       {plan.risks.map(risk => (
         <Callout tone="warn">This will {risk.message}.</Callout>
       ))}

@@ -104,7 +104,12 @@ export class DiskReplacements {
       known: state.disks.filter(one => one.peer === old.peer).map(one => one.id),
     }
     const risks = [...shrinkage(old, addition.size), ...forecast.risks.map(one => one.message)]
-    const effects = [...effectsOf(data, self), ...risks]
+    const wiped = await disks.checks.describeWiped(successor)
+    const effects = [
+      ...wiped.map(one => `destroy the contents of ${one}`),
+      ...effectsOf(data, self),
+      ...risks,
+    ]
     const isRisky = (has_failed && !isInPlace) || risks.length > 0
     const confirmation = successor.wipe ? successor.path : isRisky ? String(id) : null
     return { data, effects, confirmation, forecast }
@@ -148,7 +153,6 @@ function effectsOf({ old, successor, rebuilds, has_failed }: DiskReplacement, pe
   const drive = `${successor.path} on ${peer}`
   if (rebuilds !== null) return [`rebuild disk ${old} on the blank drive ${drive}`]
   return [
-    ...(successor.wipe ? [`destroy the contents of ${drive}`] : []),
     `add ${drive} as a new ${successor.encrypt ? 'encrypted ' : ''}disk`,
     has_failed
       ? `permanently remove the failed disk ${old}, and rebuild its data from the other replicas`

@@ -53,6 +53,7 @@ export interface DiskTaskContext {
       plan: (wanted: Successor) => Promise<TopologyChange & { size?: number }>
       add: (wanted: Successor) => Promise<{ id: number }>
     }
+    checks: { describeWiped: (wanted: Successor) => Promise<string[]> }
     checkRemoval: (id: number, options: Removal) => Promise<unknown>
     remove: (id: number, options: Removal) => Promise<unknown>
   }
