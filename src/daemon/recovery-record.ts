@@ -5,8 +5,9 @@
 import type { Loop, Loops } from '../common/loop.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { ClusterState } from '../data/state.ts'
-import { hasUnsettledRecovery, nextRecoveryStep } from '../services/failover/recovery.ts'
+import { nextRecoveryStep } from '../services/failover/recovery.ts'
 import { hasUnrecordedRecovery, LossRecorder } from '../state/documents/accepted-loss.ts'
+import { hasUnsettledRecovery } from '../state/documents/recovered-access.ts'
 
 /** Starts the loop that records a recovery. */
 export function startRecoveryRecord(loops: Loops, cluster: ClusterPort): Loop {

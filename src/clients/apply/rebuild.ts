@@ -245,7 +245,10 @@ export class Rebuild {
     const entry = Object.fromEntries(
       Object.entries(withoutAccess(kind, saved)).filter(([key]) => !isLocal(key)),
     )
-    const wanted = new Map(kinds.map(one => [one, one === kind ? [entry] : []]))
+    // A project gets its targets for a moment, which marks them as unfit for the whole configuration.
+    const hasTargets = kind === projectKind && (saved.targets as string[] | undefined)?.length
+    const created = hasTargets ? { ...entry, targets: saved.targets } : entry
+    const wanted = new Map(kinds.map(one => [one, one === kind ? [created] : []]))
     const access = { api: this.#api, readFile: refuseFile }
     try {
       const changes = await new Planner({ wanted, current: this.#current }, [], access).plan()
@@ -254,6 +257,11 @@ export class Rebuild {
       }
       const creator = this.#isDryRun ? undefined : this.#creators[kind.section]
       await (creator ? creator(entry, usual) : usual())
+      if (hasTargets && !this.#isDryRun)
+        await this.#api.call('project.set', {
+          params: { name: nameOf(kind, entry) },
+          body: { targets: [] },
+        })
     } catch (thrown) {
       return { state: 'skipped', why: explainSkip(toShoalError(thrown)) }
     }

@@ -5,9 +5,9 @@ import type { Table } from './fields.ts'
 import type { Kind } from './kind.ts'
 
 /** The keys whose lists give access to data. */
-const accessKeys = ['hosts', 'read_only_hosts', 'allow', 'allow_read_only', 'images']
+const accessKeys = ['hosts', 'read_only_hosts', 'allow', 'allow_read_only', 'images', 'targets']
 
-/** Returns the hosts, networks and images to which an entry gives or permits access now. */
+/** Returns the hosts, networks, images and backup targets to which an entry gives or permits access now. */
 export function grantsIn(entry: Table): string[] {
   if (entry.enabled === false) return []
   return accessKeys.flatMap(key => (entry[key] as string[] | undefined) ?? [])

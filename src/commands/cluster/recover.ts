@@ -13,7 +13,7 @@ type Recovered = Reply<'cluster.recover'>
 type Restored = Reply<'cluster.recover_from_disks'>
 
 const accessNote =
-  'note: tokens are revoked, certificates are replaced, and exports and shares admit no client over the network until you renew their access: shoal event list'
+  'note: tokens are revoked, certificates are replaced, and exports and shares admit no client until you renew their access: shoal event list'
 
 interface RestoreFlags {
   json: boolean

@@ -2,10 +2,12 @@
 // the operator has removed a host, a user or a network (docs/internals/access.md). Until that is done, no
 // peer serves these grants. The recovery itself ends the tokens, the iSCSI exports and the grants of peers.
 import type { Command } from '../../data/command.ts'
-import { Collection, writeCommands } from '../../data/documents.ts'
-import { isOnlyOpened } from '../../data/level.ts'
-import { type ClusterState, snapshotsOf } from '../../data/state.ts'
+import { writeCommands } from '../../data/documents.ts'
+import { type ClusterState, peerName, snapshotsOf } from '../../data/state.ts'
+import { markFormerTargets } from '../../state/documents/project-targets.ts'
 import { projects } from '../../state/documents/projects.ts'
+import { hasUnsettledRecovery, settleRecoveries } from '../../state/documents/recovered-access.ts'
+import { nbdClaim } from '../../state/exports/held-names.ts'
 import {
   allServices,
   isWorkload,
@@ -13,33 +15,23 @@ import {
   serviceCommand,
   serviceTitle,
 } from '../../state/exports/services.ts'
-import { exportedName, tlsExports } from '../../state/exports/tls-exports.ts'
+import { exportedName, exportedRecord, tlsExports } from '../../state/exports/tls-exports.ts'
 import { workloadOf } from '../../state/exports/workloads.ts'
 import { updateCommand } from './changes.ts'
-
-/**
- * Its only document, `last`, is the newest incarnation of the cluster whose grants have been withdrawn. The
- * data process reads it too, and admits no NBD host while it is outdated.
- */
-const settled = new Collection<number>('services-recovered')
-const firstIncarnation = 1
 
 /** For each kind of grant, returns the batch that withdraws the next one, or none if all are withdrawn. */
 const withdrawals: readonly ((state: ClusterState) => Command[])[] = [
   // A service comes first, because it would give its export the hosts again.
   disableService,
   removeNbdHost,
+  removeLocalExport,
   removeImage,
+  removeTarget,
 ]
 
 /** Returns whether a recovery has ended a service, which the leader may not have disabled yet. */
 export function isEndedByRecovery(state: ClusterState, service: Service): boolean {
   return hasUnsettledRecovery(state) && admitsClients(service)
-}
-
-/** Returns whether `nextRecoveryStep` has work. */
-export function hasUnsettledRecovery(state: ClusterState): boolean {
-  return !isSettled(state) && !isOnlyOpened(state)
 }
 
 /** Returns the batch that withdraws the next grant after a recovery, or that records the end of this. */
@@ -50,15 +42,6 @@ export function nextRecoveryStep(state: ClusterState): Command[] {
     if (commands.length > 0) return commands
   }
   return settleRecoveries(state)
-}
-
-/** Returns the batch after which no past recovery withdraws a grant. An upgrade uses it too. */
-export function settleRecoveries(state: ClusterState): Command[] {
-  return isSettled(state) ? [] : writeCommands([settled.write(state, 'last', state.incarnation)])
-}
-
-function isSettled(state: ClusterState): boolean {
-  return state.incarnation === firstIncarnation || settled.get(state, 'last') === state.incarnation
 }
 
 /** Units and domains authenticate their clients themselves. Every other service has a list of them. */
@@ -92,6 +75,39 @@ function removeNbdHost(state: ClusterState): Command[] {
   const renewal = `shoal export set ${exportedName(state, record)} ${flag} ${host}`
   const message = `the recovery has removed a host from an NBD export. If it is still right: ${renewal}`
   return [removal, withdrawnEvent(`volume ${volume}`, message)]
+}
+
+/**
+ * An export on a unix socket admits a user of its peer, and has no list from which to remove that user. That
+ * of a service stays private, and that of a transfer ends with the transfer.
+ */
+function removeLocalExport(state: ClusterState): Command[] {
+  const record = state.exports.find(
+    ({ endpoint, owner, volume }) =>
+      endpoint.type !== 'nbd_tls' && owner.type === 'operator' && !workloadOf(state, volume),
+  )
+  if (!record) return []
+  const flag = record.endpoint.type === 'vhost_user' ? ' --vhost-user' : ''
+  const renewal = `shoal export create ${exportedName(state, record)}${flag} --peer ${peerName(state, record.peer)}`
+  const message = `the recovery has ended an export on a unix socket. If it is still right: ${renewal}`
+  // Its client may keep reconnecting, and must not reach a later volume of the name.
+  const exported = exportedRecord(state, record)
+  const holds: Command[] = exported ? [{ type: 'hold_name', claim: nbdClaim(exported) }] : []
+  const removal: Command = { type: 'delete_export', export: record.id }
+  return [...holds, removal, withdrawnEvent(`volume ${record.volume}`, message)]
+}
+
+/** A user who signs in could read the backups in the target, and write to it. */
+function removeTarget(state: ClusterState): Command[] {
+  const project = [...projects.all(state).values()].find(one => one.targets?.length)
+  if (!project) return []
+  const [target, ...targets] = project.targets!
+  const removal = projects.write(state, project.name, { ...project, targets })
+  const message = `the recovery has withdrawn the backup target ${target}. If it is still right, list it in: shoal project set ${project.name} --target`
+  return [
+    ...writeCommands([removal, ...markFormerTargets(state, [target!])]),
+    withdrawnEvent(`project ${project.name}`, message),
+  ]
 }
 
 /** A user who signs in gets a token without the operator, and could clone the images with it. */

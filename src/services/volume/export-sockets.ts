@@ -9,6 +9,7 @@ import { ShoalError } from '../../common/errors.ts'
 import type { MachineFinding } from '../../common/machine-finding.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, ExportRecord, VolumeRecord } from '../../data/state.ts'
+import { hasUnsettledRecovery } from '../../state/documents/recovered-access.ts'
 import { canonicalName, servedBy } from '../../state/exports/held-names.ts'
 import { isOnCommonSocket, socketOf } from '../../state/exports/tls-exports.ts'
 import { isTransferExport } from '../../state/exports/transfer-exports.ts'
@@ -125,10 +126,11 @@ export class ExportSockets {
 
   /**
    * Restores the permissions of the exports' own sockets, which a new data process has opened again. That
-   * of a service only holds its volume, and stays private.
+   * of a service only holds its volume, and stays private. So does one that a recovery has brought back.
    */
   async shareAll(): Promise<void> {
     const state = await this.#cluster.state()
+    if (hasUnsettledRecovery(state)) return
     const services = new Set(workloadsOf(state).map(one => one.volume))
     const own = state.exports.filter(one => this.#hasOwnSocket(one) && !services.has(one.volume))
     const nameOf = (id: number) =>

@@ -10,6 +10,7 @@ import { noteChange } from '../../data/change-watch.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { CreatedExport, CreateExportParams, TlsExportParams } from '../../data/protocol.ts'
 import { type ClusterState, peerName, type VolumeRecord } from '../../data/state.ts'
+import { hasUnsettledRecovery } from '../../state/documents/recovered-access.ts'
 import { type AttachSettings, attachOptions } from '../../state/exports/attach-options.ts'
 import { retireAddress } from '../../state/exports/awaited-addresses.ts'
 import {
@@ -47,6 +48,9 @@ import { deleteTarget } from './iscsi/targets.ts'
 import { nbdUri } from './nbd-uri.ts'
 import { releaseName } from './reserved-names.ts'
 import { type ExportView, exportView, nvmeExportViews, targetAsExport } from './volume-view.ts'
+
+/** How long a new export waits for the end of a recovery. */
+const withdrawalMs = 30_000
 
 /** The optional parameters of `shoal export create`. */
 export interface ExportSettings extends AttachSettings {
@@ -103,8 +107,22 @@ export class Exports {
   ): Promise<HeldExport> {
     const self = this.#init.selfId()
     refuseIfPeerRemoved(await this.#cluster.state(), self)
+    if (hasUnsettledRecovery(await this.#cluster.state())) await this.#untilWithdrawn()
     return withAttachable(this.#cluster, volumeName, self, volume =>
       this.#create(volume, takeover, settings),
+    )
+  }
+
+  /** Waits until the leader has ended the exports from before a recovery. It would end a new one too. */
+  async #untilWithdrawn(): Promise<void> {
+    const isOver = async () => !hasUnsettledRecovery(await this.#cluster.state()) || undefined
+    if (await this.#cluster.until(withdrawalMs, isOver)) return
+    throw new ShoalError(
+      'unavailable',
+      'the recovery of the cluster is still ending the old exports',
+      {
+        next: 'check shoal status, and try again',
+      },
     )
   }
 

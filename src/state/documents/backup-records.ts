@@ -71,8 +71,10 @@ export interface Upkeep {
   saved_ms?: number
   /** The digest of the schedules, verifications and mirrors in that configuration. */
   saved_digest?: string
-  /** Set once a project could use the target, which then gets only an excerpt of the configuration. */
+  /** Set once the target has got an excerpt of the configuration, because a project could use it. */
   is_of_projects?: true
+  /** Set when a project loses its permission for the target, which may precede the first excerpt. */
+  was_of_projects?: true
   error?: JobError
 }
 

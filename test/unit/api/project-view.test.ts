@@ -10,12 +10,10 @@ import { isSingle } from '../../../src/clients/apply/kind.ts'
 import { kinds } from '../../../src/clients/apply/kinds/index.ts'
 import { toShoalError } from '../../../src/common/errors.ts'
 import { dumpCluster } from '../../../src/daemon/cluster-dump.ts'
-import {
-  excerptFor,
-  isOfProjects,
-} from '../../../src/services/protection/backups/targets/audience.ts'
+import { excerptFor } from '../../../src/services/protection/backups/targets/audience.ts'
 import { newBackups } from '../../../src/services/protection/backups/writing/queue.ts'
 import { upkeeps } from '../../../src/state/documents/backup-records.ts'
+import { isOfProjects } from '../../../src/state/documents/project-targets.ts'
 import { findSnapshot } from '../../../src/state/lookups.ts'
 import { before } from '../../helpers/before.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
@@ -169,9 +167,10 @@ test("the operator's own volume in such a target can be rebuilt too", async () =
 
 test('a target remains that of a project after the permission has ended', async () => {
   await fixture.api.call('project.set', { params: { name: 'lab' }, body: { targets: [] } })
-  assert.not.ok(isOfProjects(await fixture.cluster.state(), 'lab-own'))
-  await fixture.cluster.change(state => upkeeps.patch(state, 'lab-own', { is_of_projects: true }))
   assert.ok(isOfProjects(await fixture.cluster.state(), 'lab-own'))
+  assert.not.ok(isOfProjects(await fixture.cluster.state(), 'other'))
+  await fixture.cluster.change(state => upkeeps.patch(state, 'other', { is_of_projects: true }))
+  assert.ok(isOfProjects(await fixture.cluster.state(), 'other'))
 })
 
 test('no change names another project, in its reply or its refusal', async () => {

@@ -8,11 +8,9 @@ import { readInventory } from '../../../src/clients/apply/plan.ts'
 import { Rebuild } from '../../../src/clients/apply/rebuild.ts'
 import { grantsIn, withoutAccess } from '../../../src/clients/apply/saved-access.ts'
 import { updateCommand } from '../../../src/services/failover/changes.ts'
-import {
-  hasUnsettledRecovery,
-  isEndedByRecovery,
-  nextRecoveryStep,
-} from '../../../src/services/failover/recovery.ts'
+import { isEndedByRecovery, nextRecoveryStep } from '../../../src/services/failover/recovery.ts'
+import { isOfProjects } from '../../../src/state/documents/project-targets.ts'
+import { hasUnsettledRecovery } from '../../../src/state/documents/recovered-access.ts'
 import { allServices } from '../../../src/state/exports/services.ts'
 import { before } from '../../helpers/before.ts'
 import type { RemoteFixture } from '../../helpers/fixtures/remote-fixture.ts'
@@ -36,6 +34,19 @@ before(test, async () => {
   await fixture.cluster.change(state =>
     allServices(state).map(one => updateCommand(state, one, { ...one.settings, is_enabled: true })),
   )
+  const attachment = { via: 'export', read_only: false, queues: 1, takeover: null } as const
+  const owner = { type: 'operator' } as const
+  for (const [name, type] of [
+    ['lab-db', 'nbd_unix'],
+    ['rival-db', 'vhost_user'],
+  ] as const) {
+    const { id: volume } = await fixture.api.call('volume.show', { params: { name } })
+    const endpoint = { type, path: `/run/nbd.d/${name}.sock` }
+    await fixture.cluster.change([
+      { type: 'attach', volume, peer: 2, ...attachment },
+      { type: 'create_export', volume, peer: 2, endpoint, owner },
+    ])
+  }
   saved = await readInventory(fixture.api)
 })
 test.after(() => fixture.close())
@@ -65,6 +76,19 @@ test('a recovery withdraws all of them, and says what it has taken', async () =>
   assert.match(events, 'shoal export set lab-tls --host lab-host')
   assert.match(events, 'shoal service set lab-app --enable')
   assert.match(events, /rival-db@s.*shoal project set lab --image/)
+  assert.match(events, /lab-own.*shoal project set lab --target/)
+  assert.match(events, 'shoal export create lab-db --peer p2')
+  assert.match(events, 'shoal export create rival-db --vhost-user --peer p2')
+  const state = await fixture.cluster.state()
+  assert.equal(
+    state.exports.filter(one => one.endpoint.type !== 'nbd_tls'),
+    [],
+  )
+  assert.equal(
+    (await fixture.api.call('project.list')).flatMap(one => one.targets),
+    [],
+  )
+  assert.ok(isOfProjects(state, 'lab-own'), "a customer's bucket still gets only an excerpt")
 })
 
 test('what the operator has renewed stays', async () => {
@@ -79,7 +103,9 @@ test('a rebuild creates none of them with its access, and names each', async () 
   assert.equal(openIn(new Map(closed as never)), [])
 
   await fixture.api.call('service.delete', { params: { name: 'lab-app' } })
-  const document = JSON.stringify(toDocument(saved))
+  // The pretended data process cannot create an export on a unix socket.
+  const others = [...saved].map(([kind, all]) => [kind, all.filter(one => one.listen !== 'none')])
+  const document = JSON.stringify(toDocument(new Map(others as never)))
   const rebuild = new Rebuild(fixture.api, document, { isDryRun: false, takesOver: true })
   await rebuild.beforeVolumes()
   const rows = await rebuild.afterVolumes(new Set(rebuild.volumes().keys()), [])
@@ -92,6 +118,17 @@ test('a rebuild creates none of them with its access, and names each', async () 
     rebuild.accessWarnings().map(one => one.split(' gives no access')[0]),
     openIn(saved).filter(one => one !== 'nbd_export lab-tls/p1'),
   )
+})
+
+test("a rebuilt project lacks its target, which is still known as a customer's", async () => {
+  const place = { type: 'directory', path: '/late' } as const
+  const target = { name: 'late-own', place, is_encrypted: false, sealed: '' }
+  await fixture.cluster.change({ type: 'set_backup_target', target })
+  const document = JSON.stringify({ project: [{ name: 'late', targets: [target.name] }] })
+  const rebuild = new Rebuild(fixture.api, document, { isDryRun: false, takesOver: true })
+  await rebuild.beforeVolumes()
+  assert.equal((await fixture.api.call('project.show', { params: { name: 'late' } })).targets, [])
+  assert.ok(isOfProjects(await fixture.cluster.state(), target.name))
 })
 
 test.run()

@@ -7,6 +7,7 @@ import { type ClusterState, policyName, snapshotsOf } from '../../../data/state.
 import type { Write } from '../../../data/transaction.ts'
 import { backupUsages } from '../../../state/documents/backup-records.ts'
 import { type ProjectIo, projectIo, unlimitedIo } from '../../../state/documents/project-io.ts'
+import { markFormerTargets } from '../../../state/documents/project-targets.ts'
 import {
   findProject,
   keepsDeleted,
@@ -149,6 +150,7 @@ export class Projects {
     return [
       ...expired.map(one => ({ type: 'revoke_api_token', name: one.name }) as const),
       projects.write(state, name, undefined),
+      ...markFormerTargets(state, project.targets),
       ...recordLeftovers(state, project, this.#groupsOf),
     ]
   }
@@ -243,12 +245,13 @@ function limitWrites(
       },
     )
   }
-  const record = projects.write(state, project.name, next)
-  if (io.length === 0) return [record]
+  const former = project.targets?.filter(one => !next.targets?.includes(one))
+  const writes = [projects.write(state, project.name, next), ...markFormerTargets(state, former)]
+  if (io.length === 0) return writes
   const merged = { ...projectIo.get(state, project.prefix), ...Object.fromEntries(io) }
   const unusual = Object.entries(merged).filter(([, value]) => value)
-  if (unusual.length === 0) return [record, projectIo.write(state, project.prefix, undefined)]
-  return [record, projectIo.write(state, project.prefix, Object.fromEntries(unusual))]
+  if (unusual.length === 0) return [...writes, projectIo.write(state, project.prefix, undefined)]
+  return [...writes, projectIo.write(state, project.prefix, Object.fromEntries(unusual))]
 }
 
 function overlap(one: string, other: string): boolean {

@@ -3,10 +3,12 @@
 import { defaults } from '../../../../common/defaults.ts'
 import { ShoalError } from '../../../../common/errors.ts'
 import {
+  checksumLabel,
   engineNameLabel,
   importLabel,
   isDriverLabel,
   isLabelValue,
+  originLabel,
 } from '../../../../common/labels.ts'
 import { isName } from '../../../../common/names.ts'
 import { givenSettings, pickSettings } from '../../../../common/settings/table.ts'
@@ -22,7 +24,8 @@ import {
   type ScheduleRecord,
   type VolumeRecord,
 } from '../../../../data/state.ts'
-import { projects } from '../../../../state/documents/projects.ts'
+import { isOfProjects } from '../../../../state/documents/project-targets.ts'
+import { projectLookup } from '../../../../state/documents/projects.ts'
 import { type NamedSchedule, scheduleWrites } from '../../../../state/schedules/records.ts'
 import {
   ownBackupSchedule,
@@ -121,13 +124,11 @@ export function essentialSettings(
   // A project can forge a manifest in its own target, and may not choose the volume of a container.
   const isOfProject =
     prefix !== null ||
-    projects
-      .all(state)
-      .values()
-      .some(one => one.targets?.includes(source.target) && name.startsWith(one.prefix))
+    (isOfProjects(state, source.target) && projectLookup(state)(name) !== undefined)
   const isKept = ([key, value]: [string, unknown]): boolean => {
     const isValid = isName(key) && typeof value === 'string' && isLabelValue(value)
-    return isValid && isDriverLabel(key) && !(isOfProject && key === engineNameLabel)
+    const isEssential = isDriverLabel(key) || [originLabel, checksumLabel].includes(key)
+    return isValid && isEssential && !(isOfProject && key === engineNameLabel)
   }
   const labels = name === source.volume ? Object.entries(saved.labels ?? {}).filter(isKept) : []
   return { ...(saved.compressed && { compressed: true }), labels: Object.fromEntries(labels) }

@@ -2,17 +2,9 @@
 // project's users may own the bucket and its key, so their target learns nothing of the other projects.
 import type { Excerpt } from '../../../../common/excerpt.ts'
 import { type ClusterState, isActive } from '../../../../data/state.ts'
-import { upkeeps } from '../../../../state/documents/backup-records.ts'
-import { type Project, projects } from '../../../../state/documents/projects.ts'
+import { usersOf } from '../../../../state/documents/project-targets.ts'
+import { projects } from '../../../../state/documents/projects.ts'
 import { namedSchedules, selectedVolumes } from '../../../../state/schedules/records.ts'
-
-/**
- * Returns whether a project may use the target, or once could. Its users keep their bucket after the
- * permission or the project has ended.
- */
-export function isOfProjects(state: ClusterState, target: string): boolean {
-  return usersOf(state, target).length > 0 || upkeeps.get(state, target)?.is_of_projects === true
-}
 
 /**
  * Returns what the configuration in a project's target may have: the projects that may use the target, and
@@ -50,8 +42,4 @@ export function excerptFor(
     schedules: schedules.map(one => one.name),
     targets: [target, ...common],
   }
-}
-
-function usersOf(state: ClusterState, target: string): Project[] {
-  return [...projects.all(state).values()].filter(one => one.targets?.includes(target))
 }

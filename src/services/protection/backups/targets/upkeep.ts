@@ -7,6 +7,7 @@ import { ShoalError } from '../../../../common/errors.ts'
 import { isUnfinishedImport } from '../../../../common/unfinished-imports.ts'
 import { type BackupTargetRecord, type ClusterState, isActive } from '../../../../data/state.ts'
 import { lineageOf, type Upkeep, upkeeps } from '../../../../state/documents/backup-records.ts'
+import { isOfProjects } from '../../../../state/documents/project-targets.ts'
 import { volumeWithId } from '../../../../state/lookups.ts'
 import { lockInForceMs, obligations } from '../../../../state/schedules/obligations.ts'
 import { allSchedules, namedSchedules } from '../../../../state/schedules/records.ts'
@@ -22,7 +23,7 @@ import { backupsUnder, inheritedBackups, writtenBackups } from '../history/histo
 import { knownCatalog } from '../history/pins.ts'
 import { keptBackups, rulesOfTerms } from '../history/retention.ts'
 import { isUsageDue, measureUsage } from '../history/usage.ts'
-import { excerptFor, isOfProjects } from './audience.ts'
+import { excerptFor } from './audience.ts'
 import type { Targets } from './targets.ts'
 
 /** The share of their length that the locks must have left. With less, they are extended. */
