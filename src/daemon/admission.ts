@@ -1,6 +1,6 @@
 // The rules that every transaction of a control process passes, because the cluster state does not know
 // them: the references of documents, the claims of workloads on their volumes, the names of
-// unfinished imports, and the limits of projects.
+// unfinished imports and restores, and the limits of projects.
 // They read the state within the transaction, so they also hold against requests at other peers.
 
 import type { Admission } from '../data/transaction.ts'

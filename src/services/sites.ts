@@ -92,7 +92,7 @@ export class SiteServices {
       rollbacks: this.groupRollbacks,
     })
     this.targetRestores = new TargetRestores(context, this.stored, this.restores)
-    this.clusterRestores = new ClusterRestores(context)
+    this.clusterRestores = new ClusterRestores(context, this.stored, this.upkeep)
     this.schedules = new NamedSchedules(context.cluster)
     this.obligations = new Obligations(context.cluster)
     this.tasks = new ProtectionTasks(context, this.backups, this.clusterRestores)

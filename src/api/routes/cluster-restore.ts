@@ -35,6 +35,7 @@ export const clusterRestoreRoutes = {
   'cluster_restore.start': define(
     {
       endpoint: 'POST /v1/cluster-restore',
+      needsVoter: 'no_witness',
       summary: 'Start or continue to rebuild a lost cluster from its configuration and backups',
       body: Type.Object({
         target: Name,

@@ -14,6 +14,7 @@ import {
   backupsOfDeleted,
   chooseForCluster,
   chooseOne,
+  volumesOfCluster,
   writersOf,
   writtenBy,
 } from '../../services/protection/backups/restore-choice.ts'
@@ -89,7 +90,7 @@ export class ClusterRestore {
     const writer = writerIn(all, target, cluster)
     const params = { name: target, cluster: writer }
     const saved = await api.call('backup_target.configuration', { params })
-    const volumes = [...saved.volumes, ...laterVolumes(all, writer, saved)]
+    const volumes = volumesOfCluster(all, writer, saved)
     return new ClusterRestore(api, { ...saved, volumes }, all, { target, cluster: writer })
   }
 
@@ -382,23 +383,4 @@ function writerIn(all: Backup[], target: string, cluster: string | null): string
   throw new ShoalError('not_found', `${target} has no backups of another cluster`, {
     next: 'check its address: shoal backup status',
   })
-}
-
-/** Returns the volumes that were created after the configuration was saved. IDs ascend within a cluster. */
-function laterVolumes(
-  all: Backup[],
-  writer: string,
-  { volumes, saved_at }: Saved,
-): Saved['volumes'] {
-  const lastId = volumes.reduce((max, one) => Math.max(max, one.id), 0)
-  const later = all.filter(
-    one =>
-      one.cluster_id === writer &&
-      one.state === 'ok' &&
-      one.volume_id! > lastId &&
-      one.taken_at! > saved_at &&
-      volumes.every(({ name }) => name !== one.volume),
-  )
-  const byId = new Map(later.map(one => [one.volume_id!, one]))
-  return [...byId].map(([id, one]) => ({ name: one.volume, id, lineage: one.lineage! }))
 }

@@ -8,6 +8,7 @@ import type { DocumentWrite } from '../../data/command.ts'
 import { Collection } from '../../data/documents.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { Write } from '../../data/transaction.ts'
+import { awaitVolumes } from './awaited-volumes.ts'
 import { type Project, projectLookup } from './projects.ts'
 import { type Destination, reachOf, refuseLostProjects } from './task-destinations.ts'
 
@@ -172,7 +173,7 @@ export function endTask(state: ClusterState, task: TaskRecord, ending: Ending): 
   const { id, kind, title, owner, started_ms } = task
   const header = { id, kind, title, ...(owner && { owner }), started_ms }
   const outcome = { ...header, ...ending, ended_ms: state.time_ms }
-  const writes: Write[] = [taskRecords.write(state, id, undefined)]
+  const writes: Write[] = [taskRecords.write(state, id, undefined), ...awaitVolumes(state, id, [])]
   if (!task.is_automatic) writes.push(taskOutcomes.write(state, id, outcome))
   if (ending.state !== 'failed') return writes
   const message = shorten(`${title} has failed: ${ending.error?.message}`, eventLengthMax)

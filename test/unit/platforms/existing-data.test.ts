@@ -19,6 +19,8 @@ import { VolumeDriver } from '../../../src/drivers/docker/driver.ts'
 import { DatastoreScripts } from '../../../src/drivers/hypervisors/opennebula/datastore.ts'
 import { Volumes } from '../../../src/drivers/hypervisors/opennebula/volumes.ts'
 import { essentialSettings } from '../../../src/services/protection/backups/format/settings.ts'
+import { awaitVolumes } from '../../../src/state/documents/awaited-volumes.ts'
+import { endTask, startTask, taskRecords } from '../../../src/state/documents/tasks.ts'
 import { type ApiFixture, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
@@ -113,6 +115,14 @@ const arrivals: Record<string, (name: string, labels: Labels) => Promise<unknown
     }),
   'an unfinished import': name =>
     createVolume(fixture.api, partialName(name), { size, labels: { [importLabel]: name } }),
+  'a restore that has yet to start': name =>
+    fixture.cluster.change(state => {
+      const task = { id: 'all', kind: { name: 'all' }, title: 'it', data: {}, peer: 2 }
+      return [
+        startTask(state, { ...task, destinations: [] }),
+        ...awaitVolumes(state, task.id, [name]),
+      ]
+    }),
   'a restore': async (name, labels) => {
     const origin = { name, source: { target: 'nas', volume: name }, prefix: null }
     const kept = essentialSettings(await fixture.cluster.state(), { labels }, origin).labels
@@ -125,6 +135,9 @@ const arrivals: Record<string, (name: string, labels: Labels) => Promise<unknown
 const list = () => fixture.api.call('volume.list', { query: { usage: false, active: true } })
 
 async function purgeAll(): Promise<void> {
+  await fixture.cluster.change(state =>
+    [...taskRecords.all(state).values()].flatMap(one => endTask(state, one, { state: 'done' })),
+  )
   for (const { name } of (await list()).slice(1))
     await fixture.api.call('volume.delete', { params: { name }, query: { purge: true } })
 }
@@ -151,7 +164,11 @@ for (const [path, create] of Object.entries(creators)) {
       await arrive(name, labels)
       const before = (await list()).map(one => one.id)
       const outcome = await create('db').then(() => 'adopted', String)
-      assert.match(outcome, /^adopted$|exists|has not finished|Shoal has a volume/, outcome)
+      assert.match(
+        outcome,
+        /^adopted$|exists|has not finished|has yet to restore|Shoal has a volume/,
+        outcome,
+      )
       assert.equal(
         (await list()).map(one => one.id),
         before,

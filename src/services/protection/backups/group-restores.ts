@@ -4,6 +4,7 @@
 import { ShoalError } from '../../../common/errors.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
 import { idleJob } from '../../../state/backup-queue.ts'
+import { awaitVolumes } from '../../../state/documents/awaited-volumes.ts'
 import { destinationsOf } from '../../../state/documents/task-destinations.ts'
 import { startTask, taskOutcomes, taskRecords } from '../../../state/documents/tasks.ts'
 import { backupSchedulesIn } from '../../../state/schedules/records.ts'
@@ -141,10 +142,8 @@ export class GroupRestores {
   /** Checks each restore into a new volume, and waits until a task has started them all. */
   async #startEach(options: RestoreOptions, members: { volume: string; name: string }[]) {
     const { cluster, selfId } = this.#context
-    const destinations = destinationsOf(
-      await cluster.state(),
-      members.map(one => one.name),
-    )
+    const names = members.map(one => one.name)
+    const destinations = destinationsOf(await cluster.state(), names)
     const views: RestoreView[] = []
     for (const member of members)
       views.push(await this.#parts.restores.start({ ...options, ...member, dry_run: true }))
@@ -154,9 +153,7 @@ export class GroupRestores {
       { peer: selfId()!, prefix: options.prefix, destinations },
       options,
     )
-    await cluster.change(state => {
-      return startTask(state, task)
-    })
+    await cluster.change(state => [startTask(state, task), ...awaitVolumes(state, task.id, names)])
     await cluster.until(startMs, async () => {
       const state = await cluster.state()
       const { step, ending } = taskRecords.get(state, task.id) ?? {}

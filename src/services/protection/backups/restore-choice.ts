@@ -363,3 +363,40 @@ export function chooseOne(writers: Map<string, string | null>): string {
   const choices = [...writers].map(([id, name]) => (name === null ? id : `${id} (${name})`))
   return `add --from-cluster with one of ${choices.join(', ')}`
 }
+
+/** A volume in the saved configuration of a cluster. */
+type ListedVolume = SavedVolume & { lineage: string }
+
+/**
+ * Returns the volumes of the cluster `writer`: those in its saved configuration, and those that it has
+ * created and backed up since. IDs ascend within a cluster.
+ */
+export function volumesOfCluster(
+  all: readonly Backup[],
+  writer: string,
+  { volumes, saved_at }: { volumes: readonly ListedVolume[]; saved_at: string },
+): ListedVolume[] {
+  const lastId = volumes.reduce((max, one) => Math.max(max, one.id), 0)
+  const names = new Set(volumes.map(one => one.name))
+  const later = all.filter(
+    one =>
+      one.cluster_id === writer &&
+      one.state === 'ok' &&
+      one.volume_id! > lastId &&
+      one.taken_at! > saved_at &&
+      !names.has(one.volume),
+  )
+  const byId = new Map(later.map(one => [one.volume_id!, one]))
+  return [
+    ...volumes,
+    ...[...byId].map(([id, one]) => ({ name: one.volume, id, lineage: one.lineage! })),
+  ]
+}
+
+/** Returns the names of the volumes that a rebuild of the cluster `writer` restores. */
+export function namesToRebuild(
+  ...[all, writer, saved]: Parameters<typeof volumesOfCluster>
+): string[] {
+  const chosen = chooseForCluster(all, writer, volumesOfCluster(all, writer, saved))
+  return [...chosen].flatMap(([name, { backup }]) => (backup.state === 'unconfirmed' ? [] : name))
+}

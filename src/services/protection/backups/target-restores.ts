@@ -5,6 +5,7 @@ import type { Static } from 'typebox'
 import { isOutage, ShoalError, toShoalError } from '../../../common/errors.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
+import { awaitVolumes } from '../../../state/documents/awaited-volumes.ts'
 import { destinationsOf } from '../../../state/documents/task-destinations.ts'
 import {
   newTaskId,
@@ -92,7 +93,10 @@ export class TargetRestores {
     const title = `the restore of all volumes from ${request.target}`
     await cluster.change(state => {
       const starter = { peer: selfId()!, prefix: request.prefix, destinations }
-      return startTask(state, { id, kind: this.kind, title, data, ...starter })
+      return [
+        startTask(state, { id, kind: this.kind, title, data, ...starter }),
+        ...awaitVolumes(state, id, names),
+      ]
     })
     await cluster.until(startMs, async () => {
       const task = taskRecords.get(await cluster.state(), id)

@@ -6,6 +6,7 @@ import { ShoalError } from '../../../../common/errors.ts'
 import { systemRandom } from '../../../../common/random.ts'
 import type { DocumentWrite } from '../../../../data/command.ts'
 import type { ClusterState } from '../../../../data/state.ts'
+import { awaitsVolumes, awaitVolumes } from '../../../../state/documents/awaited-volumes.ts'
 import {
   type ClusterRestoreProgress,
   type ClusterRestoreRecord,
@@ -15,14 +16,17 @@ import {
   isUnderWay,
   latestRestore,
 } from '../../../../state/documents/cluster-restore.ts'
-import { newTaskId, startTask } from '../../../../state/documents/tasks.ts'
+import { newTaskId, startTask, tasksOfKind } from '../../../../state/documents/tasks.ts'
 import { ownSchedules, scheduleWrites } from '../../../../state/schedules/records.ts'
 import type { Job } from '../../../tasks/job.ts'
 import type { TaskKind } from '../../../tasks/task-kind.ts'
 import { settleFollowers } from '../../../tasks/task-steps.ts'
 import type { SiteContext } from '../../jobs/job.ts'
 import { withheldSchedules } from '../format/settings.ts'
+import { namesToRebuild } from '../restore-choice.ts'
+import type { StoredBackups } from '../stored-backups.ts'
 import { findTarget } from '../targets/target-records.ts'
+import type { TargetUpkeep } from '../targets/upkeep.ts'
 import { clusterRestoreTask } from './cluster-restore-task.ts'
 
 /**
@@ -36,10 +40,14 @@ const textLengthMax = 400
 export class ClusterRestores {
   readonly kind: TaskKind<object>
   readonly #context: SiteContext
+  readonly #stored: StoredBackups
+  readonly #upkeep: TargetUpkeep
 
-  constructor(context: SiteContext) {
+  constructor(context: SiteContext, stored: StoredBackups, upkeep: TargetUpkeep) {
     this.kind = clusterRestoreTask(context)
     this.#context = context
+    this.#stored = stored
+    this.#upkeep = upkeep
   }
 
   /**
@@ -47,6 +55,8 @@ export class ClusterRestores {
    * @throws ShoalError `not_found` for the target; `busy` while another cluster is being rebuilt.
    */
   async start(request: ClusterRestoreRequest): Promise<ClusterRestoreRecord & { task: string }> {
+    // The job reports a target that cannot be read, and holds the names once it can.
+    const names = await this.#namesOf(request).catch(() => undefined)
     const progress: ClusterRestoreProgress = { state: 'running', done: 0, total: 0, problems: [] }
     const record = { id: systemRandom.hex(8), request, ...progress, error: null }
     const id = newTaskId(clusterRestoreId)
@@ -72,9 +82,11 @@ export class ClusterRestores {
         destinations: [],
       }
       if (waiting.length === 0) writes.push(startTask(state, task))
+      const follower = waiting[0]?.id ?? id
+      if (names) writes.push(...awaitVolumes(state, follower, names))
       return {
         writes: [...writes, clusterRestores.write(state, latestRestore, record)],
-        reply: () => ({ ...record, task: waiting[0]?.id ?? id }),
+        reply: () => ({ ...record, task: follower }),
       }
     })
   }
@@ -113,11 +125,29 @@ export class ClusterRestores {
       report: ({ error }, now) =>
         clusterRestores.edit(latestRestore, old => withFields(old, { error }))(now),
       run: async ({ signal }) => {
+        await this.#holdNames(record.request)
         if (record.request.take_over) await this.#releaseSchedules()
         await restoreCluster(record.request, save, signal)
       },
     }
     return [job]
+  }
+
+  async #namesOf({ target, cluster }: ClusterRestoreRequest): Promise<string[]> {
+    const all = await this.#stored.list(target, null, null)
+    return namesToRebuild(all, cluster, await this.#upkeep.configuration(target, cluster))
+  }
+
+  /** Holds the names of the volumes, unless the request has done so. */
+  async #holdNames(request: ClusterRestoreRequest): Promise<void> {
+    const { cluster } = this.#context
+    const lacking = (state: ClusterState) =>
+      tasksOfKind(state, this.kind.name).filter(({ id }) => !awaitsVolumes(state, id))
+    if (lacking(await cluster.state()).length === 0) return
+    const names = await this.#namesOf(request)
+    await cluster.change(state =>
+      lacking(state).flatMap(({ id }) => awaitVolumes(state, id, names)),
+    )
   }
 
   /** Gives the volumes that a rehearsal has restored their backup schedules. Idempotent. */
