@@ -1,6 +1,7 @@
 // Tests the warnings about backups that no failed backup causes, in the control simulator's world.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { refuseMissing } from '../../../src/services/protection/backups/history/missing.ts'
 import { job, type Site, simulate } from '../../sim/site.ts'
 
 const test = suite('warnings about backups')
@@ -110,6 +111,23 @@ test('a backup without a schedule is not missed after its deletion, or a move of
     await stage.require(cluster, 'backup_target.add', { body })
     await backUp(site)
     assert.not(cluster.state.events.some(one => one.message.includes('disappeared')))
+  }))
+
+test('a backup that is deleted while a verification lists the target is not missed', () =>
+  simulate(async site => {
+    const { stage, cluster } = site
+    await site.setUp(null)
+    await backUp(site)
+    const before = cluster.state
+    const { snapshot } = (await site.list()).at(-1)!
+    const check = (duringListing: () => Promise<unknown>) => {
+      const archive = { name: job.target, backups: () => duringListing().then(() => []) } as never
+      const { port } = cluster.peers[0]!.control!
+      return refuseMissing(before, before.sites.backups, archive, port).then(() => 'ok', String)
+    }
+    assert.match(await check(async () => undefined), 'has disappeared')
+    const body = { ...job, snapshot }
+    assert.is(await check(() => stage.require(cluster, 'backup.delete', { body })), 'ok')
   }))
 
 test.run()

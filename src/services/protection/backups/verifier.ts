@@ -193,7 +193,7 @@ export class Verifier {
     )
     for (const { volume } of jobs)
       await new FormerChains(cluster, archive).check(volumeById(state, volume))
-    await refuseMissing(state, jobs, archive)
+    await refuseMissing(state, jobs, archive, cluster)
     attempt.signal.throwIfAborted()
     await cluster.change(now => withinPass(now, job, { step: 'finish' }))
   }

@@ -30,6 +30,25 @@ function missingBackup(
   return { volume: name, snapshot: base.name, identity: base.identity }
 }
 
+/**
+ * Returns the last backups of `jobs` that the listing `all` lacks, and that their jobs still rely on. A
+ * deletion makes the job forget its last backup first, so the jobs are read again after the listing.
+ */
+async function confirmLost(
+  jobs: readonly BackupJobRecord[],
+  all: readonly Entry[],
+  cluster: ClusterPort,
+) {
+  if (jobs.length === 0) return []
+  await cluster.catchUp()
+  const state = await cluster.state()
+  const keyOf = ({ volume, target, base }: BackupJobRecord) =>
+    `${target}/${volume}/${base?.identity}`
+  const earlier = new Set(jobs.map(keyOf))
+  const unchanged = state.sites.backups.filter(job => earlier.has(keyOf(job)))
+  return unchanged.flatMap(job => missingBackup(state, job, all) ?? [])
+}
+
 /** The last backup that each job has written to one target. */
 export class NewestBackups {
   readonly #cluster: ClusterPort
@@ -42,20 +61,16 @@ export class NewestBackups {
 
   /** Returns the last backup of the volume named `volume` if the target lacks it, and otherwise null. */
   async lost(volume: string) {
-    const jobIn = (state: ClusterState) =>
-      state.sites.backups.find(
-        one => one.target === this.#archive.name && volumeById(state, one.volume).name === volume,
-      )
     const state = await this.#cluster.state()
-    const job = jobIn(state)
+    const job = state.sites.backups.find(
+      one => one.target === this.#archive.name && volumeById(state, one.volume).name === volume,
+    )
     if (!job?.base) return null
     const named = await this.#archive.manifests.names(`manifests/${volume}/`)
     if (named.some(one => one.snapshot === job.base!.name)) return null
-    const lost = missingBackup(state, job, await this.#archive.backups(null))
-    if (!lost) return null
-    // A deletion makes the job forget its last backup first, so the job is read again after the listing.
-    await this.#cluster.catchUp()
-    return jobIn(await this.#cluster.state())?.base?.identity === lost.identity ? lost : null
+    const all = await this.#archive.backups(null)
+    if (!missingBackup(state, job, all)) return null
+    return (await confirmLost([job], all, this.#cluster))[0] ?? null
   }
 
   /**
@@ -90,23 +105,26 @@ function forgettingWrites(state: ClusterState, job: BackupJobRecord): Write[] {
 }
 
 /**
- * Checks the last backups of `jobs`, except those of volumes that cannot be backed up again at present.
+ * Checks the last backups of `jobs`, which are of `state`, except those of volumes that cannot be backed up
+ * again at present.
  * @throws ShoalError `not_found` if the target lacks one.
  */
 export async function refuseMissing(
   state: ClusterState,
   jobs: readonly BackupJobRecord[],
   archive: Archive,
+  cluster: ClusterPort,
 ): Promise<void> {
   const all = await archive.backups(null)
   const reserved = reservedVolumes(state)
-  const missing: { backup: string; volume: string }[] = []
-  for (const job of jobs) {
+  const absent = jobs.filter(job => {
     const volume = volumeById(state, job.volume)
-    if (!isActive(volume) || reserved.has(volume.id)) continue
-    const backup = missingBackup(state, job, all)
-    if (backup) missing.push({ backup: fullName(archive.name, backup), volume: volume.name })
-  }
+    return isActive(volume) && !reserved.has(volume.id) && missingBackup(state, job, all)
+  })
+  const missing = (await confirmLost(absent, all, cluster)).map(backup => ({
+    backup: fullName(archive.name, backup),
+    volume: backup.volume,
+  }))
   const [first, ...others] = missing
   if (!first) return
   const more = others.length > 0 ? `, and so have those of ${others.length} more volumes` : ''
