@@ -18,7 +18,7 @@ export const cloneSourceLabel = 'shoal.source'
 /** The label that holds the checksum which the image of an imported volume was verified to have. */
 export const checksumLabel = 'shoal.checksum'
 
-/** The label in which `shoal apply` records the snapshot or the URL from which it has created a volume. */
+/** The label that records the URL of an imported volume, or the snapshot that `shoal apply` has cloned. */
 export const originLabel = 'shoal.origin'
 
 /** The label that holds the serial number of a volume's disk in a guest on vhost-user. */

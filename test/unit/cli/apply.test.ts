@@ -334,6 +334,8 @@ test('an existing volume must have the origin that its entry names', async () =>
   assert.is((await show('staging')).labels['shoal.origin'], 'base@s')
   for (const keys of ['from = "base@newer"', image('a')])
     assert.match(await refusal(entry('staging', keys)), 'is a clone of base@s')
+  for (const keys of ['from = "staging@s"', image('a')])
+    assert.match(await refusal(entry('base', keys)), 'has no record of its origin')
   const body = { labels: { 'shoal.checksum': 'a'.repeat(64) } }
   await fixture.api.call('volume.label', { params: { name: 'base' }, body })
   assert.equal(await plan(entry('base', image('a'))), [])
@@ -345,10 +347,11 @@ test('each key that a dump omits is compared, or only steers a creation', () => 
   const comparedByKind = [
     /^volume\.(from|import|checksum)$/,
     /^alert_target\./,
+    /^mirror\.remote_policy$/,
     /^service\.serve_on$/,
     /^backup_target\.(peer_credentials|virtual_hosted)$/,
   ]
-  const steering = /\.(allow_short|decrypt|format|mkfs|remote_policy|snapshot)$/
+  const steering = /\.(allow_short|decrypt|format|mkfs|snapshot)$/
   const ignored = kinds.flatMap(({ section, fields, secrets = [] }) =>
     Object.keys(fields)
       .filter(key => fields[key]!.isWriteOnly && !secrets.includes(key))

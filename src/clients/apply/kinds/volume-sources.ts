@@ -1,13 +1,13 @@
 // The keys with which a `[[volume]]` of a cluster file starts as a clone or as an imported image. A volume
 // cannot get another origin, so an entry that names one is refused.
 
-import { createHash } from 'node:crypto'
 import type { Api } from '../../../api/client.ts'
 import type { Reply } from '../../../api/contract.ts'
 import { sleep } from '../../../common/clock.ts'
 import { refuseSmaller } from '../../../common/clone-size.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { checksumLabel, type Labels, originLabel } from '../../../common/labels.ts'
+import { urlOrigin } from '../../../common/url-origin.ts'
 import * as is from '../fields.ts'
 import type { Context, Values } from '../kind.ts'
 
@@ -64,31 +64,21 @@ export async function checkSource(wanted: Source, context: Context): Promise<str
 /** Returns the label that records the origin of a new volume, if it has one. */
 export function originLabels({ from, import: url }: Source): Labels {
   if (from !== undefined) return { [originLabel]: from }
-  if (url === undefined) return {}
-  // A signature in the query changes, and the path may hold a secret too.
-  const { origin = '', pathname = url } = URL.parse(url) ?? {}
-  return {
-    [originLabel]: `url:${createHash('sha256')
-      .update(origin + pathname)
-      .digest('hex')}`,
-  }
+  return url === undefined ? {} : { [originLabel]: urlOrigin(url) }
 }
 
 /**
  * Checks that an existing volume has the origin that its entry names. A checksum identifies an image
- * wherever it is now. A volume without any record of its origin passes if it holds data.
+ * wherever it is now.
  * @throws ShoalError `refused`.
  */
-export async function refuseOtherOrigin(
-  wanted: Source,
-  volume: Reply<'volume.list'>[number],
-  { api }: Context,
-): Promise<void> {
+export function refuseOtherOrigin(wanted: Source, volume: Reply<'volume.list'>[number]): void {
   const named = originLabels(wanted)[originLabel]
   if (named === undefined) return
   const checksum = wanted.checksum?.replace(/^sha\d+:/i, '').toLowerCase()
   const verified = volume.labels[checksumLabel]
   const recorded = volume.labels[originLabel] ?? volume.parent?.snapshot
+  const key = wanted.from ? 'from' : 'import'
   let actual: string | undefined
   if (verified !== undefined && (checksum ?? wanted.from) !== undefined) {
     if (checksum !== verified) actual = `was imported from an image with the checksum ${verified}`
@@ -97,12 +87,15 @@ export async function refuseOtherOrigin(
       actual = recorded.startsWith('url:')
         ? 'was imported from another URL'
         : `is a clone of ${recorded}`
-  } else if ((await api.call('volume.show', { params: { name: volume.name } })).used === 0) {
-    actual = 'is empty'
+  } else {
+    throw new ShoalError('refused', 'the volume exists, and has no record of its origin', {
+      why: 'it may be empty, or hold other data than the file names',
+      next: `remove "${key}", or use another name; if it has that origin, record that: shoal volume label ${volume.name} ${originLabel}=${named}`,
+    })
   }
   if (actual === undefined) return
   throw new ShoalError('refused', `its origin cannot change: the volume ${actual}`, {
-    next: `correct the file or remove "${wanted.from ? 'from' : 'import'}"; for the new data, use another name`,
+    next: `correct the file or remove "${key}"; for the new data, use another name`,
   })
 }
 

@@ -101,9 +101,9 @@ export const volumes = defineKind({
     size: size && Math.max(size, current.size!),
     labels: labels && { ...foreignLabels(records.get(current)!.labels), ...labels },
   }),
-  hasHiddenChange: async (wanted, current, context) => {
+  hasHiddenChange: async (wanted, current) => {
     const { view, isProvisional } = records.get(current)!
-    if (!isProvisional) await refuseOtherOrigin(wanted, view, context)
+    if (!isProvisional) refuseOtherOrigin(wanted, view)
     return false
   },
   create: async (wanted, context) => {
@@ -266,7 +266,7 @@ async function create(api: Api, wanted: Volume & { name: string }, signal?: Abor
   const query = { usage: false, current: true }
   const imported = await api.call('volume.show', { params: { name }, query })
   const grown = size !== undefined && size > imported.size ? size : undefined
-  const all = { ...imported.labels, ...wanted.labels, ...originLabels(wanted) }
+  const all = { ...imported.labels, ...wanted.labels }
   return update(api, imported, { ...settings, labels: all, size: grown })
 }
 

@@ -5,7 +5,7 @@ import { rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../../common/errors.ts'
-import { checksumLabel, importLabel } from '../../../common/labels.ts'
+import { checksumLabel, importLabel, originLabel } from '../../../common/labels.ts'
 import type { Random } from '../../../common/random.ts'
 import {
   type ImportSettings,
@@ -13,6 +13,7 @@ import {
   refuseOtherImport,
   volumeSizeFor,
 } from '../../../common/unfinished-imports.ts'
+import { urlOrigin } from '../../../common/url-origin.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { Command } from '../../../data/command.ts'
 import { type ClusterState, isActive, type VolumeRecord } from '../../../data/state.ts'
@@ -109,7 +110,7 @@ export function importTask(context: ImportContext): TaskKind<Import> {
           cluster.change(state => {
             const volume = requireVolume(state, task.data)
             const commands = [...releaseOf(state, volume), ...completeImport(state, volume)]
-            return [...commands, ...recordChecksum(volume, task.data), ...task.complete(state)]
+            return [...commands, ...recordSource(volume, task.data), ...task.complete(state)]
           }),
       },
     ],
@@ -260,9 +261,12 @@ function requireVolume(state: ClusterState, data: Import): VolumeRecord {
   throw new ShoalError('conflict', `${partialName(data.volume)} was deleted during its import`)
 }
 
-function recordChecksum({ id }: VolumeRecord, { checksum }: Import): Command[] {
-  if (checksum === undefined) return []
-  const changes = { [checksumLabel]: parseChecksum(checksum).hex }
+function recordSource({ id }: VolumeRecord, { checksum, source, is_upload }: Import): Command[] {
+  const changes = {
+    ...(checksum !== undefined && { [checksumLabel]: parseChecksum(checksum).hex }),
+    ...(!is_upload && { [originLabel]: urlOrigin(source) }),
+  }
+  if (Object.keys(changes).length === 0) return []
   return [{ type: 'set_labels', volume: id, snapshot: null, changes }]
 }
 
