@@ -1,5 +1,5 @@
 // Serves the probes and the metrics of a CSI driver over HTTP, and owns the counters of its calls. A request
-// needs no token, so it never reaches the cluster. `CsiServer` starts it.
+// needs no token, so it never reaches the cluster, and gets only counts without names. `CsiServer` starts it.
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { createServer } from 'node:http'

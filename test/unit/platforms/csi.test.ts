@@ -1,4 +1,5 @@
 // The CSI driver's decisions. test/e2e/platforms runs it with csi-sanity and Kubernetes.
+
 import { status } from '@grpc/grpc-js'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -7,6 +8,7 @@ import { parseHostPort } from '../../../src/common/host-port.ts'
 import { createLog } from '../../../src/common/log.ts'
 import { isName } from '../../../src/common/names.ts'
 import { toCsiError } from '../../../src/drivers/csi/errors.ts'
+import { ClaimHealth } from '../../../src/drivers/csi/kubernetes/claim-health.ts'
 import { accessModes } from '../../../src/drivers/csi/messages.ts'
 import { Monitor } from '../../../src/drivers/csi/monitor.ts'
 import {
@@ -86,6 +88,26 @@ test('a driver without a daemon is alive but not ready, and one without its sock
   sockets.push('/nonexistent/csi.sock')
   assert.is(await probe('healthz'), 503)
   monitor.close()
+})
+
+test('the metrics, which need no token, count unhealthy claims without naming them', async () => {
+  const volumes = ['payroll', 'orders'].map(name => ({
+    spec: {
+      csi: { driver: 'shoal', volumeHandle: name },
+      claimRef: { uid: name, name, namespace: 'shop' },
+    },
+    status: { phase: 'Bound' },
+  }))
+  const context = {
+    kubernetes: { list: async () => volumes },
+    api: { call: async () => [] },
+    loops: { attempt: async () => undefined },
+  }
+  const health = new ClaimHealth(context as never, 'shoal')
+  await health.pass()
+  const text = health.metrics().join('\n')
+  assert.match(text, /^shoal_csi_claim_unhealthy\{reason="\w+"\} 2$/m)
+  assert.not.match(text, /payroll|orders|shop/)
 })
 
 test.run()

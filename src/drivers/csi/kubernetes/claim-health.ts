@@ -15,8 +15,8 @@ type State = Reply<'volume.show'>['state']
 export class ClaimHealth {
   readonly #context: WatchContext
   readonly #driverName: string
-  /** The metric series of each unhealthy claim, by the claim's UID. */
-  #unhealthy = new Map<string, Sample>()
+  /** The reason of each unhealthy claim, by the claim's UID. */
+  #unhealthy = new Map<string, string>()
   #hasListFailed = false
 
   constructor(context: WatchContext, driverName: string) {
@@ -30,12 +30,11 @@ export class ClaimHealth {
     // The claims are read first, so that a new volume does not appear to be missing.
     const claims = claimsOf(await kubernetes.list('/api/v1/persistentvolumes'), this.#driverName)
     const noticeOf = await this.#readHealth()
-    const unhealthy = new Map<string, Sample>()
+    const unhealthy = new Map<string, string>()
     for (const claim of claims) {
-      const { uid, namespace = '', name } = claim.id
+      const { uid, namespace = '' } = claim.id
       const notice = noticeOf(claim)
-      if (notice.type === 'Warning')
-        unhealthy.set(uid, [{ namespace, persistentvolumeclaim: name, reason: notice.reason }, 1])
+      if (notice.type === 'Warning') unhealthy.set(uid, notice.reason)
       else if (!this.#unhealthy.has(uid)) continue
       // A namespace that is being deleted refuses events.
       await loops.attempt(`record an event in ${namespace}`, () =>
@@ -45,9 +44,11 @@ export class ClaimHealth {
     this.#unhealthy = unhealthy
   }
 
+  /** Returns the metrics. Any pod can read them, so they name no claim and no namespace. */
   metrics(): string[] {
-    const help = 'Claims whose volume is unhealthy.'
-    return gauge('shoal_csi_claim_unhealthy', help, [...this.#unhealthy.values()])
+    const byReason = Map.groupBy(this.#unhealthy.values(), reason => reason)
+    const counts = [...byReason].map(([reason, all]): Sample => [{ reason }, all.length])
+    return gauge('shoal_csi_claim_unhealthy', 'Claims whose volume is unhealthy.', counts)
   }
 
   /**
