@@ -218,6 +218,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'containers.md#names-and-files',
     'Several volumes have the same label `docker.name`, so no container can start with that name. Remove the label from all but one.',
   ],
+  domain_ignored: [
+    'notice',
+    'policies.md#control-placement',
+    "This peer's configuration names another rack or zone than the cluster uses for it.",
+  ],
   drive_hung: [
     'warning',
     'failures.md#disks',

@@ -1,6 +1,7 @@
 // Lists the features that report their health, in the order in which the status shows their findings
 // (docs/internals/health.md). A new feature adds one line.
 
+import type { PeerRecord } from '../data/state.ts'
 import {
   peerHealth,
   resyncHealth,
@@ -12,6 +13,7 @@ import { capacityHealth } from '../services/cluster/capacity/health.ts'
 import { diskHealth } from '../services/cluster/disks/health.ts'
 import type { HealthSources } from '../services/cluster/health-source.ts'
 import { membershipHealth } from '../services/cluster/membership/health.ts'
+import { ignoredDomainFindings } from '../services/cluster/membership/ignored-domains.ts'
 import { upgradeHealth } from '../services/cluster/membership/upgrade-health.ts'
 import { networkHealth } from '../services/cluster/network/health.ts'
 import { layoutHealth } from '../services/cluster/policies/health.ts'
@@ -32,17 +34,20 @@ import { iscsiHealth } from '../services/volume/iscsi/health.ts'
 export interface OwnFacts extends VoterFacts {
   /** The setting `reconcile.resync_backoff_max`. */
   backoffMsMax: number
+  /** The settings `peer.rack` and `peer.zone`. */
+  domains?: PeerRecord['domains']
 }
 
 /** Returns the health checks from which a cluster member builds its status. */
 export function healthSources(facts: OwnFacts): HealthSources {
-  const { claim, backoffMsMax } = facts
+  const { claim, backoffMsMax, domains = { rack: '', zone: '' } } = facts
   return {
     voters: voterHealth(facts),
     'tie-breaker': ({ state, self }) => claimFindings(state, self, claim),
     peers: peerHealth,
     network: networkHealth,
     members: membershipHealth,
+    domains: ({ state, self }) => ignoredDomainFindings(state, self, domains),
     upgrade: upgradeHealth,
     disks: diskHealth,
     capacity: capacityHealth,

@@ -65,6 +65,7 @@ async function gatherStatus(init: StatusInit, services: StatusServices): Promise
     claim: services.sites.tieBreaker.lastClaim,
     sideWrites: await readSideWrites(services, state, time.time_ms),
     backoffMsMax: config['reconcile.resync_backoff_max'],
+    domains: { rack: config['peer.rack'], zone: config['peer.zone'] },
   })
   const protection = [
     ...services.sites.tasks.listIn(state, time.time_ms),

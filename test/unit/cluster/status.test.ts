@@ -673,4 +673,15 @@ status('a feature whose check throws is reported, and hides no other finding', (
   )
 })
 
+status('a rack in the configuration that the cluster does not use is reported', () => {
+  const inRack = (state: ClusterState) => (state.peers[0]!.domains.rack = 'r1')
+  const noticeFor = (rack: string) =>
+    of(inRack, { self: 1, domains: { rack, zone: '' } }).reasons.find(
+      one => one.code === 'domain_ignored',
+    )
+  assert.equal([noticeFor('r1'), noticeFor('')], [undefined, undefined])
+  assert.match(noticeFor('r2')!.message, 'names rack r2, but its data is placed for rack r1')
+  assert.match(noticeFor('r2')!.next!, 'shoal peer set p1 --domain rack=r2')
+})
+
 status.run()
