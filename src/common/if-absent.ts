@@ -45,10 +45,25 @@ export function isSame(one: unknown, other: unknown): boolean {
   return isDeepStrictEqual(sorted(one), sorted(other))
 }
 
+/** Returns whether a mirror's copies have started in the `wanted` policy. An unknown one passes. */
+export function hasRemotePolicy(
+  { remote_policy }: { remote_policy: string | null },
+  wanted: string | null | undefined,
+): boolean {
+  return !wanted || remote_policy === null || remote_policy === wanted
+}
+
+/** The words of the command line for the fields that the API names differently. */
+const userWords: Record<string, string> = {
+  copies: 'replicas',
+  pg_count: 'placement groups',
+}
+
 /** Returns the error for an existing object that differs from the request in `field`. */
 export function differentError(what: string, field: string, next?: string): ShoalError {
+  const words = userWords[field] ?? field.replace(/_ms$/, '').replaceAll('_', ' ')
   return new ShoalError('exists', `${what} already exists, and differs from the request`, {
-    why: `the difference is in: ${field.replace(/_ms$/, '').replaceAll('_', ' ')}`,
+    why: `the difference is in: ${words}`,
     next: next ?? 'change the existing one, or choose another name',
     data: { differs: field },
   })

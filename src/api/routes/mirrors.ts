@@ -66,6 +66,10 @@ export const MirrorSchema = Model('Mirror', {
   state: Type.Enum([...mirrorStates]),
   partner: Type.String({ description: 'the name of the other cluster' }),
   remote: Nullable(Type.String({ description: 'the remote that leads to it' })),
+  remote_policy: Nullable(
+    Type.String({ description: 'the policy that this side has requested for the copies' }),
+  ),
+  decrypt: Type.Boolean({ description: 'the copies of encrypted volumes may be unencrypted' }),
   volumes: Type.Array(Type.String()),
   every_ms: Type.Integer(),
   limit: Nullable(Type.Integer({ description: 'compressed bytes per second' })),

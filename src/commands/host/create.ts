@@ -5,6 +5,7 @@ import { formatHost, secretAdvice } from '../../cli/format/iscsi.ts'
 import { certificateFlags, hasCertificates, withCertificates } from '../../cli/host-certificates.ts'
 import { hostFlags, hostSettings } from '../../cli/parse/iscsi-flags.ts'
 import { createOnce, hiddenRules, ifAbsentFlag, named } from '../../cli/repeatable.ts'
+import { isOutputEmptied, secretMissingError } from '../../cli/secret-output.ts'
 import { isSame } from '../../common/if-absent.ts'
 import { canonicalInitiator, withPrefixLength } from '../../common/initiators.ts'
 
@@ -54,6 +55,11 @@ export default class HostCreate extends ShoalCommand {
           api.call('host.create', { body: { ...body, ...fields } }),
         ),
     })
+    const isGenerated = host.chap === 'mutual' || (host.chap !== 'none' && body.secret === null)
+    if (!host.changed && isGenerated && isOutputEmptied()) {
+      const next = `pass a secret of your own with --secret-stdin; to replace it: shoal host set ${host.name} --chap`
+      throw secretMissingError(`host ${host.name}`, next)
+    }
     this.print(flags.json, host, () => formatHost(host, host.changed ? host.credentials : null))
     if (flags.json || !host.changed) return
     if (host.credentials) this.note(secretAdvice(host, host.credentials))

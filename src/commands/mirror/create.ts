@@ -6,7 +6,7 @@ import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { limitFlag, parseLimit } from '../../cli/parse/site-flags.ts'
 import { createOnce, ifAbsentFlag, named } from '../../cli/repeatable.ts'
 import { parsePositiveDuration } from '../../common/duration.ts'
-import { notKept } from '../../common/if-absent.ts'
+import { hasRemotePolicy } from '../../common/if-absent.ts'
 
 export default class MirrorCreate extends ShoalCommand {
   static override summary = 'Mirror volumes to another cluster'
@@ -61,8 +61,10 @@ export default class MirrorCreate extends ShoalCommand {
       what: `mirror ${name}`,
       find: () => named(api.call('mirror.list'), name),
       request: body,
-      // The policy is that in which the copies start. The other cluster may move them afterwards.
-      rules: () => ({ policy: notKept, decrypt: notKept }),
+      rules: own => ({
+        policy: hasRemotePolicy(own, body.policy),
+        decrypt: !body.decrypt || own.decrypt,
+      }),
       create: () => api.call('mirror.create', { body }),
     })
     const mirror = flags.wait

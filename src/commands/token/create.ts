@@ -1,7 +1,16 @@
+import { createHash } from 'node:crypto'
+import { existsSync } from 'node:fs'
 import { Args, Flags } from '@oclif/core'
-import type { Body } from '../../api/contract.ts'
+import type { Body, Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { createOnce, ifAbsentFlag, named } from '../../cli/repeatable.ts'
+import {
+  isOutputCaptured,
+  isOutputEmptied,
+  saveSecret,
+  secretMissingError,
+} from '../../cli/secret-output.ts'
+import { readFlagFile } from '../../cli/server-address.ts'
 import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -14,7 +23,7 @@ const commitDelayMs = 60_000
 export default class TokenCreate extends ShoalCommand {
   static override summary = 'Create a token for the remote API'
   static override description =
-    'The token is printed once and is valid on every peer. The cluster stores only its hash. A ' +
+    'The token is printed once, or saved with --secret-file, and is valid on every peer. The cluster stores only its hash. A ' +
     'client passes it in SHOAL_TOKEN or with --token-file. A token that is created with a token ' +
     'expires no later than that one, and is revoked with it. Create the tokens of drivers on a peer, ' +
     'or with --lasting after a sign-in.\n\n' +
@@ -29,7 +38,7 @@ export default class TokenCreate extends ShoalCommand {
     'recovery points to them. With --prefix, their volumes get that prefix.'
   static override examples = [
     '<%= config.bin %> token create alice --role operator',
-    '<%= config.bin %> token create prometheus --role viewer --ttl 365d > prometheus.token',
+    '<%= config.bin %> token create prometheus --role viewer --ttl 365d --if-absent --secret-file prometheus.token',
     '<%= config.bin %> token create k8s --role operator --project k8s --ttl 3650d',
   ]
   static override args = {
@@ -59,6 +68,11 @@ export default class TokenCreate extends ShoalCommand {
     lasting: Flags.boolean({
       description: 'let the token outlast your sign-in; not for the role admin',
     }),
+    'secret-file': Flags.string({
+      description:
+        'save the token in this file instead of printing it; --if-absent checks that the file has it',
+      helpValue: 'PATH',
+    }),
     ttl: Flags.string({
       description: 'lifetime of the token',
       default: defaults.apiToken.lifetime,
@@ -68,13 +82,7 @@ export default class TokenCreate extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(TokenCreate)
-    const { lifetimeMax } = defaults.apiToken
-    const ttl_ms = parseDuration(flags.ttl)
-    if (ttl_ms < 1_000 || ttl_ms > parseDuration(lifetimeMax)) {
-      throw new ShoalError('usage', `invalid token lifetime ${flags.ttl}`, {
-        next: `choose a duration from 1s to ${lifetimeMax}`,
-      })
-    }
+    const ttl_ms = parseLifetime(flags.ttl)
     const quota = flags.quota === undefined ? null : parseSize(flags.quota)
     const { role, project, lasting, prefix = null } = flags
     const body: Body<'token.create'> = {
@@ -104,11 +112,58 @@ export default class TokenCreate extends ShoalCommand {
       }),
       create: () => api.call('token.create', { body }),
     })
-    this.print(flags.json, created, () => (created.changed ? created.token : ''))
-    if (flags.json || !created.changed) return
+    const file = flags['secret-file']
+    if (!created.changed) {
+      requireSecret(created, file, flags.json)
+      return this.print(flags.json, created, () => '')
+    }
+    const { token, ...shown } = created
+    if (file !== undefined) {
+      // A token whose secret is lost would block a repetition.
+      await saveSecret(file, token).catch(async thrown => {
+        await api.call('token.revoke', { params: args })
+        throw thrown
+      })
+    }
+    this.print(flags.json, file === undefined ? created : shown, () =>
+      file === undefined ? token : '',
+    )
+    if (flags.json) return
     this.note(`this token is not shown again; it expires at ${created.expires_at}`)
     if (created.parent)
       this.note(`it ends when token ${created.parent} expires or is revoked; see --lasting`)
     this.note('next: give the client the token and the output of: shoal cluster ca')
   }
+}
+
+function parseLifetime(text: string): number {
+  const { lifetimeMax } = defaults.apiToken
+  const ttlMs = parseDuration(text)
+  if (ttlMs >= 1_000 && ttlMs <= parseDuration(lifetimeMax)) return ttlMs
+  throw new ShoalError('usage', `invalid token lifetime ${text}`, {
+    next: `choose a duration from 1s to ${lifetimeMax}`,
+  })
+}
+
+/**
+ * Checks that the caller of a repeated creation is not left without the token. A program that reads JSON sees
+ * that nothing has changed.
+ * @throws ShoalError `exists`.
+ */
+function requireSecret(
+  { name, fingerprint }: Reply<'token.list'>[number],
+  file: string | undefined,
+  isJson: boolean,
+): void {
+  const renewal = `for a new secret, first run: shoal token revoke ${name}`
+  if (file === undefined) {
+    if (isJson ? isOutputEmptied() : isOutputCaptured())
+      throw secretMissingError(`token ${name}`, `keep it in a file with --secret-file; ${renewal}`)
+    return
+  }
+  const saved = existsSync(file) ? readFlagFile('--secret-file', file) : ''
+  if (createHash('sha256').update(saved).digest('hex').startsWith(fingerprint)) return
+  throw new ShoalError('exists', `token ${name} already exists, and ${file} does not hold it`, {
+    next: `name the file that holds it; or, ${renewal}`,
+  })
 }

@@ -47,6 +47,7 @@ export const Quota = Nullable(
 /** The fields of `TokenView`. */
 export const tokenFields = {
   name: Type.String(),
+  fingerprint: Type.String({ description: 'the first 16 digits of the SHA-256 of its secret' }),
   role: Role,
   prefix: Prefix,
   project: Project,

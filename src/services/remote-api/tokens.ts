@@ -78,6 +78,7 @@ export class ApiTokens {
     const projectOf = projectLookup(state)
     return state.api_tokens.map(record => ({
       name: record.name,
+      fingerprint: record.hash.slice(0, 16),
       role: record.role,
       prefix: record.scope?.prefix ?? null,
       project: (record.scope && projectOf(record.scope.prefix)?.name) ?? null,

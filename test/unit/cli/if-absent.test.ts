@@ -1,7 +1,7 @@
 // Repeats a creation with --if-absent, once for each flag of its command, with another value of that flag.
-// The commands run in this process. The compiler checks those that need a second cluster or a real drive.
+// The commands run in this process. An object that needs a second cluster is put into the state first.
 
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, openSync, readFileSync, statSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { mock } from 'node:test'
@@ -13,6 +13,7 @@ import { toShoalError } from '../../../src/common/errors.ts'
 import { refuseDifferent } from '../../../src/common/if-absent.ts'
 import { packageRoot } from '../../../src/common/version.ts'
 import { ntHash } from '../../../src/services/failover/passwords.ts'
+import { recordRemotePolicy } from '../../../src/services/protection/mirrors/remote-policies.ts'
 import { createHostCredentials } from '../../../src/services/remote-api/x509.ts'
 import { workloadWrite } from '../../../src/state/exports/workloads.ts'
 import { before } from '../../helpers/before.ts'
@@ -23,31 +24,64 @@ import { makeShare } from '../../helpers/fixtures/share-fixture.ts'
 const test = suite('--if-absent')
 const config = await loadCommands(packageRoot, 'source')
 let fixture: ApiFixture
+/** The standard output of a command whose output nothing receives. */
+const nowhere = openSync('/dev/null', 'w')
 
 before(test, async () => {
   const state = { ...threePeers(), time_ms: Date.now() }
   fixture = await startApi(data => Object.assign(data, { state, selfId: 1 }))
   writeFileSync(join(fixture.dir, 'cache'), '')
+  for (const name of ['disk', 'log']) writeFileSync(join(fixture.dir, name), '')
+  truncateSync(join(fixture.dir, 'disk'), 2 ** 31)
+  await addMirror()
   mkdirSync(join(fixture.dir, 'tls'))
   writeFileSync(join(fixture.dir, 'tls/client-cert.pem'), createHostCredentials('h').certificate)
 })
 test.after(() => fixture.close())
 
-/** Runs a command, and returns `ok`, or the code and the text of its error. */
-async function run(id: string, line: string, input = ''): Promise<string> {
+/** Creates the mirror `m` of the volume `source` as `mirror create` does, but without its other side. */
+async function addMirror(): Promise<void> {
+  await run('volume:create', 'source --size 1GiB')
+  const { id } = await fixture.api.call('volume.show', { params: { name: 'source' } })
+  const partner = '1'.repeat(32)
+  const remote = {
+    name: 'far',
+    cluster: partner,
+    urls: ['https://127.0.0.1:1'],
+    ca: '',
+    sealed: '',
+  }
+  await fixture.cluster.change({ type: 'set_remote', remote })
+  await fixture.cluster.change(state => [
+    recordRemotePolicy(state, [id], null),
+    {
+      type: 'create_mirror',
+      name: 'm',
+      key: partner,
+      partner,
+      partner_name: remote.name,
+      volumes: { role: 'primary', volumes: [id] },
+      settings: { every_ms: 300_000, limit: null, keep: [[300_000, 1]], is_paused: false },
+    },
+  ])
+}
+
+/** Runs a command, and returns `ok`, or the code and the text of its error. `output` is a file descriptor. */
+async function run(id: string, line: string, input = '', output = nowhere): Promise<string> {
   const Class = await config.findCommand(id)!.load()
   const words = line.replaceAll('DIR', fixture.dir).split(' ')
   const argv = [...words, '--server', fixture.api.socketPath]
   const command: Command = Reflect.construct(Class, [argv, config])
   mock.method(process.stdout, 'write', () => true)
+  mock.property(process.stdout, 'fd', output as 1)
   mock.method(process.stderr, 'write', () => true)
   mock.getter(process, 'stdin', () => Readable.from([Buffer.from(input)]))
   try {
     await command.run()
     return 'ok'
   } catch (thrown) {
-    const { code, message } = toShoalError(thrown)
-    return `${code}: ${message}`
+    const { code, message, why } = toShoalError(thrown)
+    return `${code}: ${message}; ${why}`
   } finally {
     mock.restoreAll()
   }
@@ -64,7 +98,7 @@ interface Case {
 const cases: Record<string, Case> = {
   'policy:create': { args: 'p', steering: ['allow-short', 'dry-run', 'rate'] },
   'project:create': { args: 'shop', steering: ['adopt'] },
-  'token:create': { args: 't', flags: { role: 'viewer' }, steering: ['lasting'] },
+  'token:create': { args: 't', flags: { role: 'viewer' }, steering: ['lasting', 'secret-file'] },
   'host:create': { args: 'h', flags: { initiator: 'iqn.2004-10.com.example:h', 'no-chap': '' } },
   'volume:create': { args: 'v', flags: { size: '1GiB' } },
   // A detached volume has nothing to freeze.
@@ -75,7 +109,25 @@ const cases: Record<string, Case> = {
     steering: ['allow-unencrypted-files', 'follow-references', 'force', 'format', 'no-verify'],
   },
   'cache:add': { args: 'DIR/cache', steering: ['wipe', 'confirm', 'no-prompt'] },
+  'mirror:create': { args: 'm source', flags: { to: 'far' }, steering: ['wait'] },
+  'disk:add': {
+    args: 'DIR/disk',
+    steering: ['wipe', 'confirm', 'no-prompt', 'dry-run', 'rate', 'existing', 'allow-data-loss'],
+  },
 }
+
+/** The commands that need a real server, bucket or peer. The compiler checks their rules. */
+const withoutCase = [
+  'alert:target:add',
+  'backup:target:add',
+  'cluster:init',
+  'cluster:join',
+  'key:create',
+  'remote:add',
+  'service:create',
+  'share:create',
+  'share:user:set',
+]
 
 /** A value that no creation above has, by the name of a flag or of its value. */
 const otherValues: Record<string, string> = {
@@ -84,6 +136,7 @@ const otherValues: Record<string, string> = {
   'VOLUME@NAME': 'v@s',
   COUNT: '7',
   DURATION: '90d',
+  RATE: '8MiB',
   SIZE: '8GiB',
   certificate: 'DIR/tls/client-cert.pem',
   checksum: '0'.repeat(64),
@@ -92,6 +145,7 @@ const otherValues: Record<string, string> = {
   ec: '2+1',
   groups: '1024',
   initiator: 'iqn.2004-10.com.example:other',
+  log: 'DIR/log',
   'max-per': 'rack=1',
   'min-in-sync': '3',
   'overcommit-max': '2',
@@ -100,6 +154,7 @@ const otherValues: Record<string, string> = {
   replicas: '1',
   role: 'admin',
   'snapshot-space-max': '1GiB',
+  stores: '2',
   stretch: 'a,b',
   'tls-dir': 'DIR/tls',
   weight: '7',
@@ -119,6 +174,11 @@ function lineOf({ args, flags = {} }: Case, replaced = ''): string {
   )
 }
 
+test('every command with --if-absent is known here', () => {
+  const all = config.commands.filter(one => 'if-absent' in one.flags).map(one => one.id)
+  assert.equal(all.sort(), [...Object.keys(cases), ...withoutCase].sort())
+})
+
 test('a creation can be repeated, and fails if any flag asks for another object', async () => {
   const accepted: string[] = []
   for (const [id, creation] of Object.entries(cases)) {
@@ -136,6 +196,38 @@ test('a creation can be repeated, and fails if any flag asks for another object'
     }
   }
   assert.equal(accepted, [])
+})
+
+test('the difference has the word of the command line', async () => {
+  assert.match(await run('policy:create', 'p --if-absent --replicas 1'), /is in: replicas$/)
+})
+
+test('a token stays in its file when its creation is repeated', async () => {
+  const create = (file: string) =>
+    run('token:create', `kept --role viewer --if-absent --secret-file DIR/${file}`)
+  const path = join(fixture.dir, 'token')
+  assert.match(await create('absent/token'), /^io: cannot write/)
+  assert.is(await create('token'), 'ok')
+  const secret = readFileSync(path, 'utf8')
+  assert.is((await fixture.services.tokens.authenticate(secret.trim())).role, 'viewer')
+  assert.is(statSync(path).mode & 0o777, 0o600)
+  assert.is(await create('token'), 'ok')
+  assert.is(readFileSync(path, 'utf8'), secret)
+  for (const other of ['missing', 'log']) assert.match(await create(other), 'does not hold it')
+})
+
+test('a repetition fails if the shell has emptied the file for its secret', async () => {
+  const emptied = openSync(join(fixture.dir, 'secret'), 'w')
+  const lines = [
+    ['token:create', 'lost --role viewer --if-absent'],
+    ['token:create', 'lost-too --role viewer --if-absent --json'],
+    ['host:create', 'lost --initiator iqn.2004-10.com.example:lost --if-absent'],
+  ] as const
+  for (const [id, line] of lines) {
+    assert.is(await run(id, line, '', emptied), 'ok')
+    assert.match(await run(id, line, '', emptied), 'its secret cannot be shown again')
+    assert.is(await run(id, line), 'ok')
+  }
 })
 
 test('a snapshot is accepted with its own lock and retention', async () => {
@@ -175,6 +267,11 @@ test('a share is compared, and so is the password of its user', async () => {
   const user = 'docs ann --password-stdin --if-absent'
   assert.is(await run('share:user:set', user, 'the-password'), 'ok')
   assert.match(await run('share:user:set', user, 'another-password'), 'differs from the request')
+  const emptied = openSync(join(fixture.dir, 'password'), 'w')
+  assert.match(
+    await run('share:user:set', 'docs ann --if-absent', '', emptied),
+    'cannot be shown again',
+  )
 })
 
 test('an import accepts the volume that has its checksum', async () => {

@@ -1,6 +1,8 @@
 // The sections `[[remote]]` and `[[mirror]]` of a cluster file. They describe this side. The role of a mirror
 // is not a part of them, because a failover changes it.
 import { defaults } from '../../../common/defaults.ts'
+import { ShoalError } from '../../../common/errors.ts'
+import { hasRemotePolicy } from '../../../common/if-absent.ts'
 import { keepsLess } from '../../../common/retention.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, type Entry, required, type Values } from '../kind.ts'
@@ -75,6 +77,13 @@ export const mirrors = defineKind({
     ['remote', remote],
     ...volumes.map((name): [string, string] => ['volume', name]),
   ],
+  hasHiddenChange: async ({ name, remote_policy }, _, { api }) => {
+    if (remote_policy === undefined) return false
+    const own = await api.call('mirror.show', { params: { name } })
+    if (hasRemotePolicy(own, remote_policy)) return false
+    const message = `remote_policy cannot change from ${own.remote_policy} to ${remote_policy}`
+    throw new ShoalError('refused', message, { next: `correct the file; or ${recreate}` })
+  },
   create: (wanted, { api }) => {
     const { name, limit = null, remote_policy: policy = null, decrypt, keep, auto_yield } = wanted
     const body = {

@@ -4,6 +4,7 @@ import { ShoalCommand } from '../../../cli/base-command.ts'
 import { renderFields } from '../../../cli/format/output.ts'
 import { createOnce, hiddenRules, ifAbsentFlag } from '../../../cli/repeatable.ts'
 import { readSecret } from '../../../cli/secret.ts'
+import { isOutputEmptied, secretMissingError } from '../../../cli/secret-output.ts'
 import { ShoalError } from '../../../common/errors.ts'
 
 export default class ShareUserSet extends ShoalCommand {
@@ -47,6 +48,11 @@ export default class ShareUserSet extends ShoalCommand {
       rules: () => ({ password: password === null || hidden('password') }),
       create: () => api.call('share.set_user', { params: args, body }),
     })
+    if (!user.changed && password === null && isOutputEmptied()) {
+      const next =
+        'pass a password of your own with --password-stdin; to replace it, omit --if-absent'
+      throw secretMissingError(`user ${user.name}`, next)
+    }
     this.print(flags.json, user, () =>
       renderFields([
         ['user', user.name],

@@ -18,7 +18,9 @@ import {
 } from '../../../state/sites.ts'
 import { isWaiting } from '../../tasks/queues.ts'
 import { partnerOf } from './partner-ids.ts'
+import { mayDecrypt } from './plain-copies.ts'
 import { dueMsOf, isRequested, mirrorPlacement } from './points.ts'
+import { remotePolicyOf } from './remote-policies.ts'
 
 const minuteMs = 60_000
 
@@ -60,6 +62,10 @@ export interface MirrorView extends JobView {
   /** The name of the other cluster, and that of the remote that leads to it. */
   partner: string
   remote: string | null
+  /** The policy that this side has requested for the copies, if that is known. */
+  remote_policy: string | null
+  /** Whether the copies of encrypted volumes may be unencrypted. */
+  decrypt: boolean
   volumes: string[]
   every_ms: number
   limit: number | null
@@ -108,6 +114,8 @@ export function mirrorView(state: ClusterState, mirror: MirrorRecord, nowMs: num
     state: conditionOf(state, mirror, nowMs),
     partner: mirror.partner_name,
     remote: state.sites.remotes.find(one => one.cluster === partnerOf(state, mirror))?.name ?? null,
+    remote_policy: remotePolicyOf(state, mirror),
+    decrypt: mayDecrypt(state, mirror),
     volumes: volumes.map(one => one.name),
     every_ms,
     limit,

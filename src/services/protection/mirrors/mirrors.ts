@@ -6,6 +6,7 @@ import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
 import { refuseIncomplete } from '../../../common/unfinished-imports.ts'
 import type { Command, MirrorStep } from '../../../data/command.ts'
+import { writeCommands } from '../../../data/documents.ts'
 import type { ClusterState, MirrorRecord, VolumeRecord } from '../../../data/state.ts'
 import { isEncrypted } from '../../../data/state.ts'
 import type { Commit, Decide, Writes } from '../../../data/transaction.ts'
@@ -19,6 +20,7 @@ import type { SiteContext } from '../jobs/job.ts'
 import { defaultRetention, type MirrorView, mirrorView } from './mirror-view.ts'
 import { forgetSuccessor } from './partner-ids.ts'
 import { setDecrypt } from './plain-copies.ts'
+import { recordRemotePolicy } from './remote-policies.ts'
 import { findRemote, type Remotes } from './remotes.ts'
 import { stepOf } from './sender.ts'
 
@@ -112,6 +114,7 @@ export class Mirrors {
       return [
         forgetSuccessor(now, ids[0]!),
         setDecrypt(now, ids, wanted.decrypt === true),
+        ...writeCommands([recordRemotePolicy(now, ids, policy)]),
         creation,
       ]
     })

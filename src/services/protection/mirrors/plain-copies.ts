@@ -16,13 +16,21 @@ export function setDecrypt(state: ClusterState, volumes: number[], decrypt: bool
   return { type: 'write_documents', writes: [write] }
 }
 
+/** Returns whether the operator has accepted unencrypted copies for a mirror. */
+export function mayDecrypt(
+  state: ClusterState,
+  { volumes }: Pick<MirrorRecord, 'volumes'>,
+): boolean {
+  return decrypting.get(state, `${volumes[0]}`) === true
+}
+
 /** @throws ShoalError `refused` if the side that has sent `report` would store encrypted data unencrypted. */
 export function refusePlainCopies(
   state: ClusterState,
   { name, volumes, partner_name }: MirrorRecord,
   report: ReplicaReport,
 ): void {
-  if (decrypting.get(state, `${volumes[0]}`)) return
+  if (mayDecrypt(state, { volumes })) return
   const exposed = volumes
     .map(id => volumeById(state, id))
     .find((volume, index) => isEncrypted(volume) && report.encrypted?.[index] === false)
