@@ -159,6 +159,7 @@ impl Command {
             | BeginSnapshots { .. }
             | AbortSnapshots { .. }
             | OpenSnapshot { .. }
+            | SetCloneExpiry { .. }
             | LayerPurged { .. }
             | WriteDocuments { .. }
             | RecordEvent { .. }

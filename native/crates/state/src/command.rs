@@ -900,10 +900,10 @@ commands! {
         expected: u64,
     } => cluster.volume_handler().purge_volume(*volume, *expected);
 
-    /// Applies `delete_volume` to a volume in the recycle bin. Rejected until the expiry time has
-    /// reached the volume's expiry.
+    /// Applies `delete_volume` to a volume in the recycle bin, or to a clone that has an expiry.
+    /// Rejected until the expiry time has reached the volume's expiry.
     100 => ExpireVolume {
-        /// A volume in the bin.
+        /// A volume in the bin, or a clone.
         volume: VolumeId,
     } => cluster.volume_handler().expire_volume(*volume);
 
@@ -1565,6 +1565,51 @@ commands! {
         /// The peer that has rebuilt its log.
         peer: PeerId,
     } => cluster.maintenance.restore_vote(&mut cluster.journal, &cluster.peers, *peer);
+
+    /// Gives detached clones the content of a snapshot of their source, all or none. A clone grows to
+    /// the size of that snapshot. Rejected if one is protected, or has snapshots of its own.
+    1630 since 6 => ResetClones {
+        /// Each clone with its new parent, which may also be its present one.
+        clones: Vec<(VolumeId, SnapshotId)>,
+    } => cluster.volume_handler().reset_clones(clones);
+
+    /// Sets or removes the time from which `expire_volume` may purge a clone.
+    1631 since 6 => SetCloneExpiry {
+        /// The clone.
+        volume: VolumeId,
+        /// Its remaining lifetime; absent if it never expires.
+        keep_ms: Option<u64>,
+    } => cluster.volumes.set_clone_expiry(&cluster.journal, *volume, *keep_ms);
+
+    /// Renames a snapshot. Rejected if it is locked, attached, or held by a backup or a mirror.
+    1632 since 6 => RenameSnapshot {
+        /// The volume that owns the snapshot.
+        volume: VolumeId,
+        /// The snapshot to rename.
+        snapshot: SnapshotId,
+        /// The new name, which no other snapshot of the volume has.
+        name: String,
+    } => cluster.layer_handler().rename_snapshot(*volume, *snapshot, name);
+
+    /// Sets or removes the expiry of a snapshot, which then belongs to no schedule.
+    1633 since 6 => SetSnapshotExpiry {
+        /// The volume that owns the snapshot.
+        volume: VolumeId,
+        /// The snapshot to change.
+        snapshot: SnapshotId,
+        /// Its remaining lifetime; absent if it never expires.
+        keep_ms: Option<u64>,
+    } => cluster.layer_handler().set_snapshot_expiry(*volume, *snapshot, *keep_ms);
+
+    /// Locks a snapshot. A lock that ends later stays as it is.
+    1634 since 6 => LockSnapshot {
+        /// The volume that owns the snapshot.
+        volume: VolumeId,
+        /// The snapshot to lock.
+        snapshot: SnapshotId,
+        /// The time from now for which it cannot be deleted.
+        lock_ms: u64,
+    } => cluster.layer_handler().lock_snapshot(*volume, *snapshot, *lock_ms);
 }
 
 impl Command {
@@ -1587,7 +1632,8 @@ impl Command {
             | SetVolumeLimits { volume, .. } | SetVolumeWeight { volume, .. } | SetVolumeCompression { volume, .. }
             | SetVolumeCache { volume, .. } | SetSchedules { volume, .. } | PlanReservation { volume, .. }
             | ResizeVolume { volume, .. } | RenameVolume { volume, .. } | DeleteVolume { volume } | ChangeBackup { volume, .. }
-            | ChangeRestore { volume, .. } | CreateService { volume, .. } | CreateTarget { volume, .. } => BatchRole::OfVolume(volume),
+            | ChangeRestore { volume, .. } | CreateService { volume, .. } | CreateTarget { volume, .. }
+            | SetCloneExpiry { volume, .. } => BatchRole::OfVolume(volume),
             SetPolicy { policy, .. } | SetPolicyPlacement { policy, .. } | SetPolicyGrowth { policy, .. } | GrowPolicy { policy, .. }
             | DeferMinInSync { policy, .. } | SetPolicyLimits { policy, .. } | SetPolicyCompression { policy, .. }
             | SetPolicyCache { policy, .. } | SetAutomaticPolicy { policy: Some(policy) } => BatchRole::OfPolicy(policy),

@@ -128,7 +128,7 @@ pub use records::tie_break::{TieBreak, TieBreaker};
 pub use records::token::Token;
 pub use records::verification::{DamagedBackup, VerifyJob, VerifySchedule, VerifyStep};
 pub use records::volume::{
-    Attachment, Conversion, Fenced, Head, HeadOwner, Recycled, ReversalStep, Via, Volume,
+    Attachment, Conversion, Expiry, Fenced, Head, HeadOwner, Recycled, ReversalStep, Via, Volume,
     VolumeState,
 };
 pub use records::voters::{ConfChange, Voters};

@@ -439,7 +439,7 @@ pub enum Fault {
     Recycled,
     /// The volume is not in the recycle bin.
     NotRecycled,
-    /// The volume's time in the recycle bin has not ended.
+    /// The lifetime of the clone, or the volume's time in the recycle bin, has not ended.
     NotExpired,
     /// An iSCSI name has the wrong syntax.
     IscsiName,

@@ -190,7 +190,8 @@ impl<'a> Needs<'a> {
             | StartRestoreInPlace { .. } | WriteDocuments { .. } | AdoptDisk { .. } | SetExclusions { .. } | ShrinkVolume { .. }
             | RenewApiToken { .. } | AnnounceAuthority { .. } | HoldNextAuthority { .. } | SwitchAuthority { .. }
             | WithdrawAuthority { .. } | ChangeGrants { .. } | SetVolumeCache { .. } | SetPolicyCache { .. }
-            | SetDiskClass { .. }
+            | SetDiskClass { .. } | ResetClones { .. } | SetCloneExpiry { .. } | RenameSnapshot { .. } | SetSnapshotExpiry { .. }
+            | LockSnapshot { .. }
             | SetPreferredZone { .. } | SetTieBreaker { .. } | ConcedeTieBreak { .. } | BeginBranch { .. } | Batch { .. } => Self::Trust,
         }
     }

@@ -53,6 +53,8 @@ pub(crate) enum Action {
     Shrink,
     /// The command replaces the volume's content by that of a snapshot.
     RollBack,
+    /// The command discards everything that was written to a clone.
+    Reset,
     /// The command takes the volume from its clients, so that a restore can write to it.
     RestoreInPlace,
     CreateMirror,
@@ -78,6 +80,9 @@ impl Action {
             Self::DeleteService | Self::CommitPoint => &[Attachment],
             Self::Shrink => &[Mirror, Restore, EnabledTarget, Service, Attachment],
             Self::RollBack | Self::Demote => &[Attachment, EnabledTarget, EnabledService],
+            Self::Reset => {
+                &[Mirror, Restore, Protection, Attachment, EnabledTarget, EnabledService]
+            }
             Self::RestoreInPlace => &[Mirror, Restore, Attachment, EnabledTarget, EnabledService],
             Self::CreateMirror => &[Mirror, Restore],
             Self::Recycle => &[Mirror, Restore, Target, Service, Protection, Attachment],

@@ -16,6 +16,7 @@ mod membership;
 mod pgs;
 mod policies;
 mod recovery;
+mod resets;
 mod restrictions;
 mod sites;
 mod tasks;

@@ -303,6 +303,8 @@ impl VolumeHandler<'_> {
         let name_in_bin = format!("{}~{}", volume.name, id.0);
         let name = std::mem::replace(&mut volume.name, name_in_bin);
         volume.recycled = Some(Recycled { name, deleted_ms, expires_ms });
+        // Otherwise a clone could be purged as soon as it is restored.
+        volume.expiry = None;
         self.layer_handler().update_job(id);
         Ok(Applied::Done)
     }
@@ -344,8 +346,16 @@ impl VolumeHandler<'_> {
     }
 
     pub(crate) fn expire_volume(&mut self, id: VolumeId) -> Outcome {
-        if self.journal.expiry_time_ms() < self.volumes.recycled(id)?.expires_ms {
+        let expiry = self.volumes.active(id)?.expiry;
+        let expires_ms = match expiry {
+            Some(expiry) => expiry.expires_ms,
+            None => self.volumes.recycled(id)?.expires_ms,
+        };
+        if self.journal.expiry_time_ms() < expires_ms {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::NotExpired });
+        }
+        if expiry.is_some() {
+            self.claims().check_claims(id, Action::Recycle)?;
         }
         self.delete_volume(id)
     }

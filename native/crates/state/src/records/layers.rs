@@ -184,6 +184,15 @@ impl LayerTree {
         self.top = id;
     }
 
+    /// Drops all layers of a tree without snapshots, and begins again with the empty layer `root`,
+    /// whose ID must be the highest.
+    pub(crate) fn replace_root(&mut self, root: LayerId, purge: &Disks) {
+        shoal_types::invariant!(self.snapshots.is_empty(), "a snapshot needs the old root");
+        self.layers.push(Layer { id: root, base: None });
+        self.top = root;
+        self.prune(purge);
+    }
+
     /// Replaces `upper` by its base, which now holds its blocks.
     pub(crate) fn merge(&mut self, upper: LayerId, lower: LayerId, purge: &Disks) {
         let replace = |id: &mut LayerId| *id = if *id == upper { lower } else { *id };

@@ -110,6 +110,19 @@ pub struct Volume {
     /// Whether its reads use the cache of the peer that runs its head.
     #[serde(default)]
     pub is_cached: bool,
+    /// Set if the volume is a clone that is purged automatically.
+    #[serde(default)]
+    #[ts(optional = nullable)]
+    pub expiry: Option<Expiry>,
+}
+
+/// The end of a clone's lifetime.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+pub struct Expiry {
+    /// When the lifetime was set, in ms of cluster time.
+    pub set_ms: u64,
+    /// The time from which the clone may be purged, in ms of cluster time.
+    pub expires_ms: u64,
 }
 
 /// The stay of a deleted volume in the recycle bin.
@@ -547,7 +560,9 @@ codec_struct!(Volume {
     recycled,
     keeps_snapshots,
     is_cached since 2,
+    expiry since 6,
 });
+codec_struct!(Expiry { set_ms, expires_ms });
 codec_struct!(Recycled { name, deleted_ms, expires_ms });
 codec_enum!(VolumeState: u8 { 1 => Active, 2 => Deleting { purge }, 3 => Retained });
 codec_enum!(Conversion: u8 {

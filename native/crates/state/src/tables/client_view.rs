@@ -151,5 +151,6 @@ fn volume_view(volume: &Volume) -> Volume {
         recycled: None,
         keeps_snapshots: false,
         is_cached: volume.is_cached,
+        expiry: None,
     }
 }

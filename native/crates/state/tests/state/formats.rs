@@ -51,8 +51,20 @@ pub fn every_command() -> Vec<Command> {
         vec![Command::BeginBranch { peer: PeerId(1), wall_ms: 3_000 }],
         vec![Command::SetDiskClass { disk: DiskId(4), class: DiskClass::Hdd }],
         vec![Command::RestoreVote { peer: PeerId(3) }],
+        branch_commands(),
     ]
     .concat()
+}
+
+fn branch_commands() -> Vec<Command> {
+    let (volume, snapshot) = (VolumeId(5), SnapshotId(6));
+    vec![
+        Command::ResetClones { clones: vec![(volume, snapshot)] },
+        Command::SetCloneExpiry { volume, keep_ms: Some(7) },
+        Command::RenameSnapshot { volume, snapshot, name: "n".into() },
+        Command::SetSnapshotExpiry { volume, snapshot, keep_ms: Some(8) },
+        Command::LockSnapshot { volume, snapshot, lock_ms: 9 },
+    ]
 }
 
 #[rustfmt::skip] // One line per command, so that the list reads as a table.
@@ -462,6 +474,7 @@ pub fn populated_cluster() -> Cluster {
     let image = cluster.create_volume("image");
     let snapshot = cluster.begin_snapshot(&[image], "base");
     cluster.ok(fixture::clone(image, snapshot, "copy"));
+    let_expire(&mut cluster, "copy");
     cluster.ok(Command::OpenSnapshot { volume: image, snapshot, peer });
     cluster.ok(Command::SetProtected { volume: image, protected: true });
     let outcomes = [RequestOutcome::Started, RequestOutcome::Done, RequestOutcome::Refused];
@@ -472,6 +485,13 @@ pub fn populated_cluster() -> Cluster {
     cluster.begin_snapshot(&[volume], "pending");
     cluster.refused(Command::RemovePeer { peer });
     cluster
+}
+
+fn let_expire(cluster: &mut Cluster, name: &str) {
+    if cluster.state.level() >= 6 {
+        let volume = cluster.state.volumes().volume_by_name(name).unwrap().id;
+        cluster.ok(Command::SetCloneExpiry { volume, keep_ms: Some(9_000) });
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod alerts;
 mod api_access;
 mod authority;
 mod batches;
+mod branches;
 mod changes;
 mod clock;
 mod codec;

@@ -581,6 +581,7 @@ mod tests {
             protected: false,
             recycled: None,
             keeps_snapshots: false,
+            expiry: None,
             is_cached: false,
             is_handing_over: false,
             fencing: vec![],

@@ -1,14 +1,17 @@
 //! Applies the commands that change the layers of a volume. Rule numbers refer to
 //! `docs/internals/snapshots.md`.
 //!
-//! `create` takes snapshots, `delete` removes them and frees their layers, `conversion` moves a volume
-//! to another policy, and `reversal` moves it back. This module receives the reports of the heads that
+//! `create` takes snapshots, `edit` changes them, and `delete` removes them and frees their layers.
+//! `conversion` moves a volume to another policy, and `reversal` moves it back.
+//!
+//! This module receives the reports of the heads that
 //! do that work. It assigns a *job head* to each detached volume that has a snapshot to cut, layers to
 //! sweep (rule S7) or a fence to confirm. Any attachment replaces that head.
 
 mod conversion;
 mod create;
 mod delete;
+mod edit;
 mod reversal;
 
 use shoal_engine::head::SweepTask;

@@ -62,6 +62,7 @@ impl Volumes {
             recycled: None,
             keeps_snapshots: false,
             is_cached: placement.policies()[&policy].caches,
+            expiry: None,
         };
         self.add(volume)
     }

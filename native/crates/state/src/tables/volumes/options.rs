@@ -8,7 +8,7 @@ use shoal_types::{SnapshotId, VolumeId, mutant};
 use crate::limits::VOLUME_WEIGHT_MAX;
 use crate::validate::{check_limits, check_size, check_volume_labels};
 use crate::{
-    Applied, Conversion, Fault, IoLimits, Journal, Kind, Outcome, Placement, Rejection,
+    Applied, Conversion, Expiry, Fault, IoLimits, Journal, Kind, Outcome, Placement, Rejection,
     ReservationPlan, SpaceNeed, Volumes,
 };
 
@@ -56,6 +56,23 @@ impl Volumes {
     pub(crate) fn set_volume_cache(&mut self, id: VolumeId, is_on: bool) -> Outcome {
         self.changeable(id)?;
         self.volume_mut(id).is_cached = is_on;
+        Ok(Applied::Done)
+    }
+
+    /// A clone that was flattened since it got an expiry can still change that.
+    pub(crate) fn set_clone_expiry(
+        &mut self,
+        journal: &Journal,
+        id: VolumeId,
+        keep_ms: Option<u64>,
+    ) -> Outcome {
+        let volume = self.changeable(id)?;
+        if keep_ms.is_some() && volume.parent.is_none() && volume.expiry.is_none() {
+            return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::NoParent });
+        }
+        let set_ms = journal.time_ms();
+        self.volume_mut(id).expiry =
+            keep_ms.map(|ms| Expiry { set_ms, expires_ms: set_ms.saturating_add(ms) });
         Ok(Applied::Done)
     }
 

@@ -8,9 +8,9 @@ use shoal_types::{LayerId, SnapshotId, VolumeId};
 use crate::hex::SnapshotIdentity;
 use crate::limits::{SCHEDULE_MS_MIN, SCHEDULES_MAX};
 use crate::{
-    Applied, Conversion, Fault, Journal, Kind, Maintenance, Outcome, Parent, Placement, Recycled,
-    Rejection, ReversalStep, Schedule, Snapshot, SnapshotState, SweepProgress, TimeStep, Volume,
-    Volumes,
+    Applied, Conversion, Expiry, Fault, Journal, Kind, Maintenance, Outcome, Parent, Placement,
+    Recycled, Rejection, ReversalStep, Schedule, Snapshot, SnapshotState, SweepProgress, TimeStep,
+    Volume, Volumes,
 };
 
 impl Volumes {
@@ -173,6 +173,12 @@ impl Volumes {
             if step.was_wrong_at(bin.deleted_ms) {
                 step.shift(&mut bin.deleted_ms);
             }
+        }
+        let is_moved = |expiry: Expiry| step.moves_deadline(expiry.set_ms, expiry.expires_ms);
+        let expiring = self.select_mut(|one| one.expiry.is_some_and(is_moved));
+        for expiry in expiring.filter_map(|volume| volume.expiry.as_mut()) {
+            step.shift(&mut expiry.expires_ms);
+            step.shift_past(&mut expiry.set_ms);
         }
     }
 }

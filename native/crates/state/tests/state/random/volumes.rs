@@ -105,7 +105,8 @@ pub fn snapshots(draw: &mut Draw<'_>) -> Command {
     let Some(busy) = draw.volume_where(has_work) else { return create(draw) };
     let ((volume, snapshot), volumes, policy) = (draw.snapshot(), [draw.volume(), draw.volume()], draw.policy());
     let count = 1 + usize::from(draw.percent(30));
-    match draw.below(24) {
+    match draw.below(28) {
+        24..=27 => branches(draw),
         0..=3 => Command::BeginSnapshots { snapshots: volumes[..count].iter().map(|id| new_snapshot(draw, *id)).collect(), keep_ms: draw.maybe(30, 500), lock_ms: draw.maybe(10, 500), schedule_ms: draw.maybe(20, 1_000) },
         4 => Command::AbortSnapshots { group: busy.tree.pending().map_or(snapshot, |one| one.group) },
         5..=7 => Command::DeleteSnapshots { snapshots: vec![(volume, snapshot)] },
@@ -118,6 +119,22 @@ pub fn snapshots(draw: &mut Draw<'_>) -> Command {
         16 => Command::SetLabels { volume, snapshot: draw.maybe(50, snapshot), changes: [("k".into(), draw.maybe(50, "v".into()))].into() },
         17 if busy.conversion.is_some() => Command::CancelTask { task: CancellableTask::Conversion { volume: busy.id } },
         _ => next_report(draw, busy),
+    }
+}
+
+#[rustfmt::skip]
+fn branches(draw: &mut Draw<'_>) -> Command {
+    let (volume, snapshot) = draw.snapshot();
+    let Some(clone) = draw.volume_where(|one| one.parent.is_some()) else { return create(draw) };
+    let of_source = clone.parent.map_or(&clone.tree, |parent| &draw.state.volumes()[&parent.volume].tree);
+    let parent = draw.any(&of_source.snapshots).map_or(snapshot, |one| one.id);
+    match draw.below(9) {
+        0..=2 => Command::ResetClones { clones: vec![(clone.id, parent)] },
+        3 | 4 => Command::SetCloneExpiry { volume: clone.id, keep_ms: draw.maybe(80, 20) },
+        5 => Command::ExpireVolume { volume: clone.id },
+        6 => Command::RenameSnapshot { volume, snapshot, name: draw.name("s", 5) },
+        7 => Command::SetSnapshotExpiry { volume, snapshot, keep_ms: draw.maybe(50, 500) },
+        _ => Command::LockSnapshot { volume, snapshot, lock_ms: 100 },
     }
 }
 
