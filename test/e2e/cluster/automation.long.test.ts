@@ -1,5 +1,6 @@
 // Builds a cluster with the playbook of the operator's guide, and then repeats commands, applies files and
 // takes the cluster apart as the guide describes.
+
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import {
@@ -18,8 +19,8 @@ import { apiOf, killPeer } from '../../../src/clients/demo/peer-process.ts'
 import { type DemoPeer, serverOf } from '../../../src/clients/demo/plan.ts'
 import { before } from '../../helpers/before.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
-import { installedProgram } from '../../helpers/debian.ts'
 import { codeBlocks } from '../../helpers/guide.ts'
+import { pythonPrograms } from '../../helpers/platforms/tools.ts'
 import { runShoal, shoalPath } from '../../helpers/run-shoal.ts'
 import { until } from '../../helpers/until.ts'
 
@@ -57,7 +58,7 @@ function inventoryLine(peer: DemoPeer): string {
 
 /** Runs the playbook, and returns the number of changed tasks of each host. */
 async function play(...flags: string[]): Promise<number[]> {
-  const program = installedProgram('ansible-core', '/usr/bin/ansible-playbook')
+  const program = join(pythonPrograms('ansible', ['ansible-core']), 'ansible-playbook')
   const env = { ...process.env, LC_ALL: 'C.UTF-8', ANSIBLE_PIPELINING: 'true' }
   const child = spawn(program, ['-i', 'inventory', 'shoal.yaml', ...flags], { cwd: demo.dir, env })
   child.stdin.end()
