@@ -199,7 +199,7 @@ export class Destination {
       const { code, message } = toShoalError(thrown)
       throw new ShoalError(code, `${name} was imported, but could not be compared`, {
         why: message,
-        next: `"shoal snapshot diff ${name}@${snapshot} --digest" must print ${expected}`,
+        next: `"shoal snapshot send ${name}@${snapshot} --digest" must print ${expected}`,
       })
     })
     if (digest === expected) return

@@ -78,7 +78,7 @@ export default class SnapshotReceive extends ShoalCommand {
     if (result.format === 'shoal' || result.from === null || flags.json) return
     this.note(
       'warning: an rbd stream identifies its base only by name; to compare the result with its ' +
-        `source: shoal snapshot diff ${volume}@${result.to} --digest --raw`,
+        `source: shoal snapshot send ${volume}@${result.to} --digest --format raw`,
     )
   }
 }
