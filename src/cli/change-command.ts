@@ -119,13 +119,21 @@ export abstract class ChangeCommand extends ShoalCommand {
     const allow_short = flags['allow-short'] ?? false
     const body = { change, allow_short, bytes_per_second: parseRate(flags.rate) }
     const api = this.client(flags)
-    const risks = describeRisks(await tryForecast(api, change, allow_short))
+    const risks = [
+      ...(await this.otherRisks(api)),
+      ...describeRisks(await tryForecast(api, change, allow_short)),
+    ]
     if (risks.length > 0) await this.confirmDestructive(risks.join('; '), subjectOf(change), flags)
     const plan = await (move?.to ?? api).call('placement.change', {
       body: { ...body, take_exports: move?.volumes },
     })
     this.print(flags.json, { ...plan, ...(await finish?.()) }, () => successMessage)
     for (const line of formatConsequences(plan)) this.note(line)
+  }
+
+  /** Returns what else needs a confirmation, each in words that follow "This will". */
+  protected async otherRisks(_api: ApiClient): Promise<string[]> {
+    return []
   }
 
   /** Prints what `change` would do. */

@@ -7,7 +7,7 @@ import { packageRoot } from '../common/version.ts'
 export default class Completion extends PrintingCommand {
   static override summary = 'Print the completion script for a shell'
   static override description =
-    'The script completes commands, flags, and the names of volumes, peers and policies. The ' +
+    'The script completes commands, flags, and the names of objects such as volumes, peers and backups. The ' +
     'Debian package installs it for all three shells.'
   static override examples = ['source <(<%= config.bin %> completion bash)']
   static override baseFlags = { json: jsonFlag }

@@ -18,7 +18,7 @@ export default class ServiceCreate extends ShoalCommand {
     'service. If that peer fails or is drained, another one does. A blank volume with a mount ' +
     'point needs --mkfs. The command returns once the service runs.\n\n' +
     'A peer starts only what its root has listed in /etc/shoal/services.allow, in a line such as ' +
-    '"unit NAME... DIR..." or "domain NAME". The units or the domain must be defined on every peer. ' +
+    '"unit NAME... DIR...", which shoal service allow adds, or "domain NAME". The units or the domain must be defined on every peer. ' +
     'From then on, systemd refuses to start those units on a standby, and likewise any unit that only ' +
     'they depend on.\n\n' +
     'A service that stops or fails its probe is restarted. After the third failure in five minutes, it moves.'

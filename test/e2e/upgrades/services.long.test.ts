@@ -10,6 +10,7 @@ import { installedProgram } from '../../helpers/debian.ts'
 import { codeBlocks } from '../../helpers/guide.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
 import { DatabaseClient } from '../../helpers/services/database-client.ts'
+import { allowByHand, createByHand } from '../../helpers/services/manual-recipe.ts'
 import { NamespaceServer } from '../../helpers/services/namespace-server.ts'
 import { isolate, TwoServers } from '../../helpers/services/two-servers.ts'
 import { makeProgram } from '../../vm/program.ts'
@@ -54,9 +55,9 @@ async function moveTo(server: NamespaceServer): Promise<void> {
 before(test, async () => {
   mkdirSync(join(pair.dir, 'quorum'))
   await pair.up({ isEmulated: true, tieBreaker: `file://${pair.dir}/quorum` })
-  const [allow, create, password] = codeBlocks('docs/operating/services.md', 'Run PostgreSQL')
-  await Promise.all(pair.servers.map(one => one.run(allow!)))
-  await n1.run(create!.replace('100GiB', '256MiB').replace(' --probe 5432', ''))
+  const [, , password] = codeBlocks('docs/operating/services.md', 'Run PostgreSQL')
+  await Promise.all(pair.servers.map(one => one.run(allowByHand)))
+  await n1.run(createByHand)
   await n1.run(`shoal service set db --serve-on n1; printf 'test\\ntest\\n' | ${password}`)
   await client.start()
   monitor = setInterval(() => (ranTwice ||= runs(n1) && runs(n2)), 200)

@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { codeBlocks } from '../../helpers/guide.ts'
+import { allowByHand } from '../../helpers/services/manual-recipe.ts'
 import { programs } from '../../helpers/services/two-servers.ts'
 import type { Rig } from './rig.ts'
 
@@ -28,8 +29,9 @@ export async function createDatabase(rig: Rig): Promise<void> {
   } finally {
     rmSync(dir, { recursive: true })
   }
-  const [allow, create] = codeBlocks('docs/operating/services.md', 'Run PostgreSQL')
-  const prepare = `${allow!.replace('10.0.0.0', '10.77.0.0')}\n${tuneForEmulation}\nsync`
+  const [, create] = codeBlocks('docs/operating/services.md', 'Run PostgreSQL')
+  // Under emulation, a shell is much faster than `shoal service allow`.
+  const prepare = `${allowByHand.replace('10.0.0.0', '10.77.0.0')}\n${tuneForEmulation}\nsync`
   await Promise.all([rig.n1.run(prepare), rig.n2.run(prepare)])
   const [command] = /service create .*/.exec(create!)!
   await rig.shoal(`${command.replace('10.0.0.50', databaseAddress)} --peer n1,n2`)

@@ -1,7 +1,9 @@
 // The actions on disks and peers.
+
 import type { Reply } from '../../../api/contract.ts'
 import { defaults } from '../../../common/defaults.ts'
 import { parsePositiveDuration } from '../../../common/duration.ts'
+import { describeServiceMoves } from '../../../common/service-moves.ts'
 import { parseSize } from '../../../common/units.ts'
 import { Callout, Message } from '../components/ui.tsx'
 import type { Action, Field, Form } from '../data/action.ts'
@@ -180,7 +182,18 @@ export function toggleDrain(drained: Disk | Peer): Action {
     description: isStart
       ? 'Its data moves to other disks. Each replica keeps serving until its replacement is in sync.'
       : 'It receives its share of the data again.',
-    preview: client => previewPlan(client, change, isStart ? drained.groups : 0),
+    preview: async client => {
+      const services = isStart && !isDisk ? await client.call('service.list') : []
+      const { effects } = describeServiceMoves(services, String(name))
+      return (
+        <>
+          {await previewPlan(client, change, isStart ? drained.groups : 0)}
+          {effects.map(effect => (
+            <Callout tone="warn">This will {effect}.</Callout>
+          ))}
+        </>
+      )
+    },
     command: () => `shoal ${kind} ${verb} ${name}`,
     run: async client => {
       await client.call('placement.change', { body: { change } })

@@ -22,18 +22,27 @@ const writableByOthers = 0o022
 export function whyForbidden(spec: WorkloadSpec, path = allowListPath): string | null {
   // The name becomes a part of file names and unit files.
   if (!isName(spec.name)) return 'the name of the service is invalid'
-  const { lines, fault } = readList(path)
   const targets = targetsOf(spec)
   const dirs = spec.volumes.flatMap(one => one.dir ?? [])
-  const matches = (line: string) => {
-    const [kind, ...words] = line.replace(/#.*/, '').trim().split(/\s+/)
-    const paths = words.filter(isPath)
-    const names = words.filter(word => !isPath(word))
-    return kind === spec.kind && isSameSet(names, targets) && isSameSet(paths, dirs)
-  }
-  if (lines.some(matches)) return null
+  if (isAllowed(spec.kind, targets, dirs, path)) return null
   const wanted = [spec.kind, ...targets, ...dirs.sort()].join(' ')
-  return fault ?? `its root has not allowed that; add the line "${wanted}" to ${path}`
+  return (
+    readList(path).fault ?? `its root has not allowed that; add the line "${wanted}" to ${path}`
+  )
+}
+
+/** Returns whether the list has a line for exactly these units or this domain, and these mount points. */
+export function isAllowed(
+  kind: string,
+  targets: string[],
+  dirs: string[],
+  path = allowListPath,
+): boolean {
+  return readList(path).lines.some(line => {
+    const [first, ...words] = line.replace(/#.*/, '').trim().split(/\s+/)
+    const names = words.filter(word => !isPath(word))
+    return first === kind && isSameSet(names, targets) && isSameSet(words.filter(isPath), dirs)
+  })
 }
 
 /** Returns the shell command that root has allowed as the probe `name`, if any. */
