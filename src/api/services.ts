@@ -12,6 +12,8 @@ import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
 import type { ReadCache } from '../disk/read-cache.ts'
 import type { ScrubSchedule } from '../disk/scrub-schedule.ts'
 import type { WriteCacheWatch } from '../disk/write-cache.ts'
+import type { ResetSchedules } from '../services/branches/reset-schedules.ts'
+import type { Resets } from '../services/branches/resets.ts'
 import type { Capacity } from '../services/cluster/capacity/capacity.ts'
 import type { StatusView } from '../services/cluster/health/status.ts'
 import type { History } from '../services/cluster/history.ts'
@@ -67,7 +69,9 @@ import type { RecycleBin } from '../services/volume/recycle-bin.ts'
 import type { Scrubs } from '../services/volume/scrubs.ts'
 import type { VolumeSearch } from '../services/volume/search.ts'
 import type { ShrinkRequest } from '../services/volume/shrink.ts'
+import type { SnapshotEdits } from '../services/volume/snapshots/edits.ts'
 import type { Freezer } from '../services/volume/snapshots/freezer.ts'
+import type { Rollbacks } from '../services/volume/snapshots/rollbacks.ts'
 import type { Snapshots } from '../services/volume/snapshots/snapshots.ts'
 import type { ProjectMeter } from '../services/volume/space/project-meter.ts'
 import type { SpaceWatch } from '../services/volume/space/watch.ts'
@@ -123,12 +127,16 @@ export interface Services extends FloatingOperations {
   compression: Compression
   cache: ReadCache
   clones: Clones
+  resets: Resets
+  resetSchedules: ResetSchedules
   releases: Releases
   handovers: Handovers
   recycleBin: RecycleBin
   conversions: Conversions
   flattens: Flattens
   snapshots: Snapshots
+  snapshotEdits: SnapshotEdits
+  rollbacks: Rollbacks
   freezer: Pick<Freezer, 'start' | 'thawLeftovers' | 'haveCommonGuest'>
   schedules: Schedules
   clusterFiles: ClusterFiles

@@ -115,6 +115,12 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'failures.md#clocks',
     "A peer's clock differs from the others by more than 30 s.",
   ],
+  clone_expired: [
+    'notice',
+    'branches.md#let-a-branch-expire',
+    'A clone has expired, and is purged as soon as nothing holds it.',
+  ],
+  clone_expiring: ['notice', 'branches.md#let-a-branch-expire', 'A clone expires within a day.'],
   cluster_restore_incomplete: [
     'warning',
     'restoring.md#if-something-is-missing',
@@ -212,6 +218,16 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'notice',
     'policies.md#flash-and-hard-disks',
     "No policy uses the cluster's hard disks, or none uses its flash disks.",
+  ],
+  disposable_blocked: [
+    'notice',
+    'branches.md#disposable-policies',
+    'The volumes of a disposable policy cannot be used.',
+  ],
+  disposable_damaged: [
+    'notice',
+    'branches.md#disposable-policies',
+    'A disposable volume has lost blocks.',
   ],
   docker_name_ambiguous: [
     'warning',
@@ -508,6 +524,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'volumes.md#reused-names',
     'The table of reserved names is nearly full. Release names with `shoal export reserved release`.',
   ],
+  reset_skipped: [
+    'notice',
+    'branches.md#refresh-every-night',
+    'A schedule has not reset a clone, because something held it.',
+  ],
   restore_failed: [
     'warning',
     'restoring.md#damaged-backups',
@@ -557,6 +578,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'error',
     'shares.md#inspect-a-share',
     'No peer serves a service, a share, or an NVMe or iSCSI export. This is brief during a fail-over.',
+  ],
+  service_starting: [
+    'warning',
+    'services.md#move-stop-and-inspect-it',
+    'A service or a share is starting, because it was enabled or moved.',
   ],
   service_unsupervised: [
     'warning',

@@ -27,6 +27,9 @@ export const serialLabel = 'virtio.serial'
 /** The label of a snapshot that a named schedule has taken. Its value is the schedule's name. */
 export const scheduleLabel = 'shoal.schedule'
 
+/** The label of the snapshot that holds the content which a rollback has replaced. */
+export const undoLabel = 'shoal.undo'
+
 /**
  * The label that marks the volume of an unfinished import. Its value is the volume's final name, or
  * the disk of a libvirt domain.

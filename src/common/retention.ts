@@ -159,3 +159,20 @@ export function describeShortening(shortens: readonly string[]): string | undefi
   const others = shortens.length > 3 ? ` and ${shortens.length - 3} more volumes` : ''
   return `delete older snapshots or backups of ${shortens.slice(0, 3).join(', ')}${others}`
 }
+
+/**
+ * Returns what the dry run of a schedule has found that needs a confirmation, in words that follow "This
+ * will". That is the erasure of the clones which a new schedule of resets selects, or a shorter retention.
+ */
+export function describeScheduleRisk(plan: {
+  reset?: boolean | undefined
+  changed: boolean
+  volumes: string[]
+  shortens: string[]
+}): string | undefined {
+  if (!plan.reset) return describeShortening(plan.shortens)
+  const { changed, volumes } = plan
+  if (!changed || volumes.length === 0) return undefined
+  const more = volumes.length > 10 ? ` and ${volumes.length - 10} more` : ''
+  return `discard all changes of ${volumes.slice(0, 10).join(', ')}${more} in each interval`
+}

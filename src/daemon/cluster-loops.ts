@@ -1,5 +1,6 @@
 // Starts the loops that keep the cluster state in order. They use only that state and the data process, so
 // the simulator and the test of serial outcomes start them as `Control` does.
+
 import type { Services } from '../api/services.ts'
 import type { Clock } from '../common/clock.ts'
 import type { Config } from '../common/config.ts'
@@ -9,6 +10,8 @@ import type { Random } from '../common/random.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { watchDiskErrors } from '../disk/error-totals.ts'
 import { DiskWiper } from '../disk/wiper.ts'
+import { CloneExpiry } from '../services/branches/clone-expiry.ts'
+import { ResetRunner } from '../services/branches/reset-runner.ts'
 import { AlertDispatcher } from '../services/monitoring/alerts/dispatcher.ts'
 import { TaskRunner } from '../services/tasks/task-runner.ts'
 import { nextJoinCountStep } from '../state/documents/join-counts.ts'
@@ -57,6 +60,8 @@ export function startClusterLoops(init: ClusterLoopsInit): void {
   })
   new SnapshotExpiry(cluster, { clock, log, loops })
   new BinExpiry(cluster, { loops, log, history: services.history })
+  new CloneExpiry(cluster, { clock, loops })
+  new ResetRunner(cluster, { clock, loops, selfId: () => peer.peerId })
   new TimeCorrection(cluster, { clock, loops })
   startRecoveryRecord(loops, cluster)
   new ConversionStarter(cluster, loops)

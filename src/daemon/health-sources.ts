@@ -2,6 +2,7 @@
 // (docs/internals/health.md). A new feature adds one line.
 
 import type { PeerRecord } from '../data/state.ts'
+import { branchHealth } from '../services/branches/health.ts'
 import {
   peerHealth,
   resyncHealth,
@@ -62,6 +63,7 @@ export function healthSources(facts: OwnFacts): HealthSources {
     replicas: policyFindings,
     policies: layoutHealth,
     volumes: volumeHealth,
+    clones: branchHealth,
     projects: projectHealth,
     resyncs: resyncHealth(backoffMsMax),
     replacements: replacementHealth,

@@ -31,3 +31,12 @@ export const activeBytes = volumeSums(one => {
   const policies = new Set(isActive(one) ? [one.policy, one.conversion?.policy ?? one.policy] : [])
   return [...policies].map(policy => [policy, one.size_bytes])
 })
+
+/** Returns the clones outside the recycle bin. */
+export const activeClones = volumeSubset(one => isActive(one) && one.parent !== null)
+
+/** Returns the clones that have an expiry. */
+export const expiringClones = volumeSubset(one => isActive(one) && Boolean(one.expiry))
+
+/** Returns the volumes that may read from another policy than their own. */
+export const dependentVolumes = volumeSubset(one => Boolean(one.parent ?? one.conversion))

@@ -73,6 +73,14 @@ const allowedImports: Record<string, readonly string[]> = {
     'services/volume',
     'ublk',
   ],
+  'services/branches': [
+    ...clusterState,
+    'services/cluster/capacity/space-limits',
+    'services/failover/changes',
+    'services/protection/schedules',
+    'services/tasks',
+    'services/volume',
+  ],
   'services/doctor': [...clusterState, 'filesystems/mount-table', 'services/failover/requirements'],
   'services/qualify': [...clusterState, 'disk', 'native', 'placement', 'services/doctor/machine'],
 
@@ -112,6 +120,7 @@ const exceptions: Record<string, readonly string[]> = {
   'src/daemon/cluster-restore.ts': ['clients/restore'],
   'src/cli/format/cluster-restore.ts': ['clients/restore'],
   'src/commands/backup/restore.ts': ['clients/restore'],
+  'src/commands/service/allow.ts': ['services/failover/workloads/allowing'],
   'src/cli/daemon-main.ts': ['daemon'],
   'src/cli/host-certificates.ts': ['services/remote-api/x509'],
   'src/cli/erase-disk.ts': ['native', 'disk/contents', 'disk/divided-drive'],

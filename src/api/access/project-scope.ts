@@ -15,6 +15,8 @@ import { isInScope, type NamingRequest, requireInScope, subjectsOf } from './sco
 
 /** The API operations that only read the first snapshot that they name, and do not change it. */
 const imageReaders = ['snapshot.show', 'volume.clone']
+/** The API operations that only read the snapshots of the first volume that they name. */
+const sourceReaders = ['snapshot.list', 'volume.clone_current']
 /** What the tokens of a suspended project may still do, so that their users can see why nothing works. */
 const whileSuspended = [
   'token.whoami',
@@ -51,7 +53,10 @@ export async function requireWithinProject(
   if (caller.role === 'mirror') return
   const names = subjectsOf(operation, request)
   const readsImage = imageReaders.includes(operation) && isImage(project, state, names[0]!)
-  requireInScope(caller, readsImage ? names.slice(1) : names)
+  const readsSource = sourceReaders.includes(operation) && isSource(project, state, names[0])
+  requireInScope(caller, readsImage || readsSource ? names.slice(1) : names)
+  if (operation === 'volume.clone_current' && !isInScope(caller, names[0]!))
+    requireSnapshotTime(request)
   const named = operation === 'backup.list' ? request.params.name : request.body?.target
   const target = operation.startsWith('backup.') ? named : undefined
   if (target !== undefined) requireTarget(project, target)
@@ -118,9 +123,28 @@ async function requireOwnGuests(
   })
 }
 
-function isImage({ images = [] }: Project, state: ClusterState, name: string): boolean {
+/** Returns whether a project may clone every snapshot of the volume `name`. */
+function isSource({ sources }: Project, state: ClusterState, name: string | undefined): boolean {
+  const volume = sources && name !== undefined ? volumeNamed(state, name) : undefined
+  return volume !== undefined && sources!.includes(volume.id)
+}
+
+/** A clone of the present content would take a snapshot of the volume, which the grant does not allow. */
+function requireSnapshotTime({ params, body }: NamingRequest): void {
+  if (body.at_ms !== undefined) return
+  throw new ShoalError('denied', `this token may clone only the snapshots of ${params.name}`, {
+    next: `for the newest: shoal volume clone ${params.name} ${body.names[0]} --at now`,
+  })
+}
+
+function isImage(
+  { images = [], sources = [] }: Project,
+  state: ClusterState,
+  name: string,
+): boolean {
   try {
-    return images.includes(findSnapshot(state, name).snapshot.id)
+    const { volume, snapshot } = findSnapshot(state, name)
+    return images.includes(snapshot.id) || sources.includes(volume.id)
   } catch {
     // The error would reveal which volumes exist outside the project.
     return false

@@ -4,7 +4,7 @@
 import { defaults } from '../../common/defaults.ts'
 import { type ClusterState, isActive, policyName } from '../../data/state.ts'
 import { projectOfToken } from '../../state/documents/projects.ts'
-import { unknownPolicy } from '../../state/lookups.ts'
+import { unknownPolicy, volumeWithId } from '../../state/lookups.ts'
 import type { Reply } from '../contract.ts'
 import type { Route } from '../route.ts'
 import type { Services } from '../services.ts'
@@ -42,8 +42,11 @@ export function withProjectView(operation: string, route: Route): Route {
     const { services, caller } = input
     const reply = await route.run(input)
     if (caller.prefix === null) return reply
-    if (!view) return hideForeignRelatives(caller, reply)
-    return view(reply, { services, state: await services.cluster.state(), prefix: caller.prefix })
+    const state = await services.cluster.state()
+    if (view) return view(reply, { services, state, prefix: caller.prefix })
+    const { sources = [] } = projectOfToken(state, caller.prefix)
+    const names = sources.flatMap(id => volumeWithId(state, id)?.name ?? [])
+    return hideForeignRelatives(caller, reply, names)
   }
   return route.role === 'public' ? route : { ...route, run }
 }

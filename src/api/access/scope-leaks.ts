@@ -2,7 +2,7 @@
 // every route: the labels by which a host selects volumes, and the relatives of a volume in a reply.
 
 import { ShoalError } from '../../common/errors.ts'
-import { backupLabels, engineNameLabel, scheduleLabel } from '../../common/labels.ts'
+import { backupLabels, engineNameLabel, scheduleLabel, undoLabel } from '../../common/labels.ts'
 import type { Caller } from '../../common/roles.ts'
 import type { TaskView } from '../../services/tasks/task-view.ts'
 import type { HostView } from '../../services/volume/iscsi/hosts.ts'
@@ -53,26 +53,38 @@ export function hostsInScope(caller: Caller, hosts: HostView[]): HostView[] {
 /**
  * Refuses a request that sets a label which schedules and backups reserve for themselves. A
  * snapshot with such a label would be backed up without the checks of a backup, or would displace
- * the snapshots of other volumes in the retention of a group, or would count as frozen.
+ * the snapshots of other volumes in the retention of a group, or would count as frozen or as an undo.
  * @throws ShoalError `usage` if any caller would set one. Removing it is allowed.
  */
 export function refuseSchedulingLabels(body: unknown): void {
   const { labels } = (body ?? {}) as { labels?: Record<string, unknown> }
-  const reserved = [scheduleLabel, consistencyLabel, ...Object.values(backupLabels)]
+  const reserved = [scheduleLabel, consistencyLabel, undoLabel, ...Object.values(backupLabels)]
   const found = reserved.find(key => typeof labels?.[key] === 'string')
   if (found === undefined) return
-  throw new ShoalError('usage', `the label ${found} is reserved for schedules and backups`, {
-    next: 'choose another key',
-  })
+  throw new ShoalError(
+    'usage',
+    `the label ${found} is reserved for schedules, backups and rollbacks`,
+    {
+      next: 'choose another key',
+    },
+  )
 }
 
-/** Returns a reply, or a list of them, without the parents, clones and former names outside the caller's prefix. */
-export function hideForeignRelatives(caller: Caller, reply: unknown): unknown {
+/**
+ * Returns a reply, or a list of them, without the parents, clones and former names outside the caller's
+ * prefix. A parent stays if its volume is among the `sources` that the caller's project was granted.
+ */
+export function hideForeignRelatives(
+  caller: Caller,
+  reply: unknown,
+  sources: readonly string[] = [],
+): unknown {
   if (caller.prefix === null || typeof reply !== 'object' || reply === null) return reply
-  if (Array.isArray(reply)) return reply.map(one => hideForeignRelatives(caller, one))
+  if (Array.isArray(reply)) return reply.map(one => hideForeignRelatives(caller, one, sources))
   const visible: Relatives = { ...reply }
   const origin = visible.parent?.snapshot
-  if (origin !== undefined && !isInScope(caller, origin)) visible.parent = null
+  const isForeign = origin !== undefined && !isInScope(caller, origin)
+  if (isForeign && !sources.includes(origin.split('@')[0]!)) visible.parent = null
   if (visible.clones) visible.clones = visible.clones.filter(name => isInScope(caller, name))
   visible.former_names &&= visible.former_names.filter(name => isInScope(caller, name))
   return visible

@@ -21,6 +21,7 @@ export interface NamingRequest {
     read_only_hosts: string[]
     remove_hosts: string[]
     freeze?: boolean
+    at_ms?: number
   }
 }
 
@@ -99,14 +100,19 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'volume.fence': inPath,
   'volume.release': inPath,
   'volume.delete': inPath,
+  'volume.delete_several': ({ body }) => body.volumes,
   'volume.rename': ({ params, body }) => [params.name, body.name],
   'volume.restore': ({ params, body }) => [params.name, body.name ?? params.name],
+  'volume.reset': ({ body }) => body.volumes,
   'volume.clone': clones,
   'volume.clone_current': clones,
   'snapshot.show': inPath,
   'snapshot.space': ({ body }) => body.snapshots,
   'snapshot.label': inPath,
+  'snapshot.rename': inPath,
+  'snapshot.set': ({ body }) => body.snapshots,
   'snapshot.rollback': inPath,
+  'snapshot.rollback_group': ({ body }) => body.snapshots,
   'snapshot.create': ({ body }) => body.snapshots.map(name => name.split('@')[0]!),
   'snapshot.delete': ({ body }) => body.snapshots,
   'schedule.add': inPath,

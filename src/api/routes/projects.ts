@@ -30,7 +30,8 @@ const Limits = Type.Object({
   }),
   images: Type.Array(Name, {
     maxItems: 1024,
-    description: 'the snapshots outside it that they may clone',
+    description:
+      'the snapshots outside it that they may clone; a volume stands for all of its snapshots',
   }),
 })
 

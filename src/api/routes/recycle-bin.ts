@@ -1,15 +1,37 @@
 // The API routes that delete, restore, purge and protect volumes. Whatever makes a deletion final,
-// or ends a protection, is reserved for administrators.
+// or ends a protection, is reserved for administrators, except for disposable volumes.
 
 import { Type } from 'typebox'
-import { requireRole } from '../../common/roles.ts'
+import { type Caller, requireRole } from '../../common/roles.ts'
+import type { ClusterState } from '../../data/state.ts'
+import { volumeNamed } from '../../data/state-delta.ts'
 import { DeletedVolumeSchema, VolumeSchema } from '../../services/volume/schemas.ts'
+import { isDisposable } from '../../state/documents/disposable.ts'
+import { findVolume } from '../../state/lookups.ts'
 import { isInScope } from '../access/scope.ts'
 import { refuseSelectingLabels } from '../access/scope-leaks.ts'
 import { define } from '../route.ts'
 import { Name, Nullable, OrNull } from './schemas.ts'
 
 const ByName = Type.Object({ name: Name })
+
+const deletionFields = {
+  purge: Type.Optional(
+    Type.Boolean({
+      description: 'delete permanently; requires the role admin, unless the policy is disposable',
+    }),
+  ),
+  keep_snapshots: Type.Optional(
+    Type.Boolean({ description: 'the snapshots stay usable, as NAME~ID@SNAPSHOT' }),
+  ),
+}
+
+/** @throws ShoalError `denied` unless the caller is an admin, or all the volumes are disposable. */
+function requirePurging(state: ClusterState, caller: Caller, names: readonly string[]): void {
+  const isPurgeable = (name: string) =>
+    volumeNamed(state, name) !== undefined && isDisposable(state, findVolume(state, name))
+  if (!names.every(isPurgeable)) requireRole(caller, 'admin', 'purging a volume')
+}
 
 /** The routes of the recycle bin. */
 export const recycleBinRoutes = {
@@ -20,23 +42,33 @@ export const recycleBinRoutes = {
       summary:
         'Move a volume with its snapshots to the recycle bin; the reply is null if it was purged',
       params: ByName,
-      query: Type.Object({
-        purge: Type.Optional(
-          Type.Boolean({ description: 'delete it permanently; requires the role admin' }),
-        ),
-        keep_snapshots: Type.Optional(
-          Type.Boolean({ description: 'its snapshots stay usable, as NAME~ID@SNAPSHOT' }),
-        ),
-      }),
+      query: Type.Object(deletionFields),
       reply: Nullable(DeletedVolumeSchema),
     },
-    ({ services, caller, params, query }) => {
-      if (query.purge) requireRole(caller, 'admin', 'purging a volume')
+    async ({ services, caller, params, query }) => {
+      if (query.purge) requirePurging(await services.cluster.state(), caller, [params.name])
       return services.recycleBin.delete(
         params.name,
         query.purge === true,
         query.keep_snapshots === true,
       )
+    },
+  ),
+  'volume.delete_several': define(
+    {
+      endpoint: 'POST /v1/volumes/delete',
+      role: 'operator',
+      summary: 'Move volumes with their snapshots to the recycle bin, all or none',
+      body: Type.Object({
+        volumes: Type.Array(Name, { minItems: 1, maxItems: 1_000 }),
+        ...deletionFields,
+      }),
+      reply: Type.Array(DeletedVolumeSchema, { description: 'those that were not purged' }),
+    },
+    async ({ services, caller, body: { volumes, purge = false, keep_snapshots } }) => {
+      if (purge) requirePurging(await services.cluster.state(), caller, volumes)
+      const entries = await services.recycleBin.deleteAll(volumes, purge, keep_snapshots)
+      return entries.filter(one => one !== null)
     },
   ),
   'volume.list_deleted': define(

@@ -46,13 +46,18 @@ const scheduleFields = {
     }),
   ),
   time_zone: Default(Type.String({ maxLength: 64, description: 'such as Europe/Berlin' }), 'UTC'),
-  keep: Type.Array(Tier, {
-    minItems: 1,
-    maxItems: 8,
-    description:
-      'the first tier has the interval and keeps everything; the others keep the first of each period',
-  }),
-  group: Flag('capture all volumes at one instant'),
+  keep: Default(
+    Type.Array(Tier, {
+      maxItems: 8,
+      description:
+        'required unless `reset` is set; the first tier has the interval and keeps everything, and the others keep the first of each period',
+    }),
+    [],
+  ),
+  reset: Type.Optional(
+    Type.Boolean({ description: 'reset the selected clones, instead of taking snapshots' }),
+  ),
+  group: Flag('capture all volumes at one instant, or reset all or none'),
   freeze: Flag('freeze the mounted file systems meanwhile, where that is possible'),
   lock_ms: OrNull(Interval('lock each snapshot for this time')),
   target: OrNull(Type.String({ maxLength: 255, description: 'take backups, not snapshots' })),
@@ -96,18 +101,19 @@ export const scheduleRoutes = {
     },
     async ({ services, caller, query }) => {
       const all = await services.sites.schedules.list(query.all)
-      if (caller.prefix === null) return all
+      if (caller.prefix === null) return [...all, ...(await services.resetSchedules.list())]
       return all.filter(one => one.kind === 'own' && isInScope(caller, one.volumes[0]!))
     },
   ),
   'named_schedule.set': define(
     {
       endpoint: 'POST /v1/named-schedules',
-      summary: 'Add or replace a schedule of snapshots or backups',
+      summary: 'Add or replace a schedule of snapshots, backups or resets',
       body: Type.Object({ ...scheduleFields, dry_run: Flag('only check, and list the volumes') }),
       reply: Model('Schedule', { ...viewFields, changed: Type.Boolean(), shortens }),
     },
-    ({ services, body: { dry_run, ...schedule } }) => {
+    ({ services, body: { dry_run, reset, ...schedule } }) => {
+      if (reset) return services.resetSchedules.set(schedule, dry_run)
       const request = services.sites.schedules.set(schedule, dry_run)
       return dry_run ? request : services.sites.obligations.recordAfter(request)
     },

@@ -1,6 +1,7 @@
 // Request and reply schemas shared by several route modules.
 
 import { type Static, type TOptional, type TSchema, type TUnsafe, Type } from 'typebox'
+import { latestTimeMs } from '../../common/past-time.ts'
 import { Model, Nullable } from '../../common/schemas.ts'
 import { mapSettings, type SettingTable } from '../../common/settings/table.ts'
 
@@ -154,5 +155,21 @@ export const TakeExports = Type.Optional(
     minItems: 1,
     description:
       "the peer that runs the request takes that peer's exports of these volumes over, in the same commit",
+  }),
+)
+
+const centuryMs = 36_525 * 86_400_000
+
+/** Returns the schema of a lifetime or an interval. */
+export function Milliseconds(description: string) {
+  return Type.Integer({ minimum: 1, maximum: centuryMs, description })
+}
+
+/** The field with which a request chooses a snapshot by its time. */
+export const SnapshotTime = Type.Optional(
+  Type.Integer({
+    minimum: 0,
+    maximum: latestTimeMs,
+    description: 'use the newest snapshot up to this time, in ms since the Unix epoch',
   }),
 )

@@ -1,11 +1,15 @@
 // The API routes for snapshots, clones and schedules. The handlers delegate to src/services/volume.
 
 import { Type } from 'typebox'
-import { parseSnapshotName } from '../../common/names.ts'
 import { volumeSettings } from '../../common/settings/volume.ts'
-import { LabelsSchema, ScheduleSchema, VolumeSchema } from '../../services/volume/schemas.ts'
+import { ResetSchema } from '../../services/branches/schemas.ts'
+import {
+  LabelsSchema,
+  RollbackSchema,
+  ScheduleSchema,
+  VolumeSchema,
+} from '../../services/volume/schemas.ts'
 import { SnapshotSchema } from '../../services/volume/snapshots/schemas.ts'
-import { withTenantRoom } from '../access/project-scope.ts'
 import { isInScope, narrowToScope, requireScopedOperation } from '../access/scope.ts'
 import { define } from '../route.ts'
 import {
@@ -15,18 +19,18 @@ import {
   IfAbsent,
   keepOwedFields,
   listQueryFields,
+  Milliseconds,
   Model,
   Name,
   Nullable,
   OrNull,
   readQueryFields,
+  SnapshotTime,
   Strict,
   settingFields,
 } from './schemas.ts'
 import { TaskId } from './tasks.ts'
 import { LabelChangesSchema } from './volumes.ts'
-
-const centuryMs = 36_525 * 86_400_000
 
 const SnapshotName = Type.String({ minLength: 1, maxLength: 255, description: 'VOLUME@SNAPSHOT' })
 const SnapshotNames = Type.Array(SnapshotName, { minItems: 1, maxItems: 10_000 })
@@ -34,8 +38,12 @@ const BySnapshot = Type.Object({ name: SnapshotName })
 const ByVolume = Type.Object({ name: Name })
 const DryRun = Flag('only check that the request would be accepted')
 
-function Milliseconds(description: string) {
-  return Type.Integer({ minimum: 1, maximum: centuryMs, description })
+const rollbackFields = {
+  undo: Default(
+    Type.Boolean({ description: 'first keep the present content as a snapshot, for 7 days' }),
+    true,
+  ),
+  dry_run: DryRun,
 }
 
 const NewClonesSchema = Model('NewClones', {
@@ -44,6 +52,8 @@ const NewClonesSchema = Model('NewClones', {
   labels: Type.Optional(LabelsSchema),
   size: Type.Optional(Type.Integer({ description: 'bytes; at least the size of the source' })),
   encrypt: Encrypt,
+  at_ms: SnapshotTime,
+  keep_ms: Type.Optional(Milliseconds('purge the clones after this time, unless they are in use')),
   ...settingFields(volumeSettings),
   if_absent: IfAbsent,
 })
@@ -65,7 +75,8 @@ export const snapshotRoutes = {
       services.snapshots.list(
         query.volume ?? null,
         query.all === true,
-        narrowToScope(caller, query),
+        // The access check has accepted a named volume, which may have been granted to the project.
+        query.volume === undefined ? narrowToScope(caller, query) : query,
       ),
   ),
   'snapshot.show': define(
@@ -145,23 +156,64 @@ export const snapshotRoutes = {
       role: 'operator',
       summary: 'Return a detached volume to the content of one of its snapshots',
       params: BySnapshot,
-      body: Type.Object({
-        undo: Default(
-          Type.Boolean({ description: 'first keep the present content as a snapshot' }),
-          true,
-        ),
-        dry_run: DryRun,
-      }),
+      body: Type.Object(rollbackFields),
       reply: Type.Object({
         undo_snapshot: Nullable(Type.String({ description: 'it has the earlier content' })),
+        others: RollbackSchema.properties.others,
       }),
     },
-    async ({ services, caller, params, body, signal }) => {
-      const roll = () => services.snapshots.rollback(params.name, body, signal)
-      const volumes = [parseSnapshotName(params.name).volume]
-      const saved = await (body.undo ? withTenantRoom({ services, caller }, volumes, roll) : roll())
-      return { undo_snapshot: saved }
+    async input => {
+      const request = { ...input.body, snapshots: [input.params.name] }
+      const { undo_snapshots, others } = await input.services.rollbacks.run(request, input)
+      return { undo_snapshot: undo_snapshots[0] ?? null, others }
     },
+  ),
+  'snapshot.rollback_group': define(
+    {
+      endpoint: 'POST /v1/snapshots/rollback',
+      role: 'operator',
+      summary: 'Return detached volumes to the content of their snapshots, all or none',
+      body: Type.Object({
+        snapshots: Type.Array(Type.String({ maxLength: 255 }), {
+          minItems: 1,
+          maxItems: 1_000,
+          description: 'VOLUME@SNAPSHOT, or with `at_ms` the names of volumes',
+        }),
+        at_ms: SnapshotTime,
+        ...rollbackFields,
+      }),
+      reply: RollbackSchema,
+    },
+    input => input.services.rollbacks.run(input.body, input),
+  ),
+  'snapshot.set': define(
+    {
+      endpoint: 'POST /v1/snapshots/settings',
+      role: 'operator',
+      summary: 'Change the expiry of snapshots or lock them, all or none',
+      body: Type.Object({
+        snapshots: SnapshotNames,
+        keep_ms: Type.Optional(
+          Nullable(Milliseconds('delete them after this time from now, or with null never')),
+        ),
+        lock_ms: Type.Optional(
+          Milliseconds('forbid their deletion for this time from now; a lock is never shortened'),
+        ),
+      }),
+      reply: Type.Array(SnapshotSchema),
+    },
+    ({ services, body }) => services.snapshotEdits.set(body),
+  ),
+  'snapshot.rename': define(
+    {
+      endpoint: 'POST /v1/snapshots/:name/rename',
+      role: 'operator',
+      summary: 'Rename a snapshot',
+      params: BySnapshot,
+      body: Type.Object({ name: Type.String({ description: 'the new name after the @' }) }),
+      reply: SnapshotSchema,
+    },
+    ({ services, params, body }) => services.snapshotEdits.rename(params.name, body.name),
   ),
   'volume.clone': define(
     {
@@ -180,12 +232,34 @@ export const snapshotRoutes = {
       endpoint: 'POST /v1/volumes/:name/clones',
       onlyAdds: true,
       role: 'operator',
-      summary: 'Create writable volumes from the current content of a volume, all or none',
+      summary:
+        'Create writable volumes from the current or an earlier content of a volume, all or none',
       params: ByVolume,
       body: NewClonesSchema,
       reply: Type.Array(VolumeSchema),
     },
     input => input.services.clones.create(input.params.name, input.body, input),
+  ),
+  'volume.reset': define(
+    {
+      endpoint: 'POST /v1/volumes/reset',
+      role: 'operator',
+      summary: 'Give clones the content of a snapshot of their source, all or none',
+      body: Type.Object({
+        volumes: Type.Array(Name, { minItems: 1, maxItems: 1_000 }),
+        snapshot: Type.Optional(
+          Type.String({
+            maxLength: 255,
+            description: 'its name after the @; by default the newest',
+          }),
+        ),
+        at_ms: SnapshotTime,
+        delete_snapshots: Flag('also delete the snapshots of the clones that were taken by hand'),
+        dry_run: DryRun,
+      }),
+      reply: ResetSchema,
+    },
+    ({ services, caller, body }) => services.resets.run(body, caller),
   ),
   'volume.flatten': define(
     {

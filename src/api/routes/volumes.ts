@@ -19,6 +19,7 @@ import {
   Flag,
   IfAbsent,
   listQueryFields,
+  Milliseconds,
   Model,
   Name,
   Nullable,
@@ -137,6 +138,9 @@ export const volumeRoutes = {
       body: Type.Object({
         ...settingFields(volumeSettings),
         labels: Type.Optional(LabelChangesSchema.properties.labels),
+        keep_ms: Type.Optional(
+          Nullable(Milliseconds('purge a clone after this time from now, or with null never')),
+        ),
       }),
       reply: VolumeSchema,
     },

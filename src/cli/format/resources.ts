@@ -40,6 +40,7 @@ export function volumeColumns(isExact: boolean): Column<Volume>[] {
     { header: 'created', value: row => row.created_at, isWide: true },
     { header: 'labels', value: row => formatLabels(row.labels) || '-', isWide: true },
     { header: 'parent', value: row => row.parent?.snapshot ?? '-', isWide: true },
+    { header: 'expires', value: row => formatTime(row.expires_at ?? null), isWide: true },
   ]
 }
 
@@ -157,7 +158,7 @@ function attachmentFields({
   return fields
 }
 
-function snapshotFields({ parent, snapshots, schedules }: Volume): [string, string][] {
+function snapshotFields({ parent, expires_at, snapshots, schedules }: Volume): [string, string][] {
   const fields: [string, string][] = []
   if (parent) {
     const notes = [parent.deleted ? ' (deleted)' : '', parent.flattening ? ', flattening' : '']
@@ -166,6 +167,7 @@ function snapshotFields({ parent, snapshots, schedules }: Volume): [string, stri
       fields.push(['warning', `the inherited data has the weaker policy ${parent.weaker_policy}`])
     if (parent.unencrypted) fields.push(['warning', 'the inherited data is not encrypted'])
   }
+  if (expires_at) fields.push(['expires', expires_at])
   if (snapshots.length > 0) fields.push(['snapshots', abbreviate(snapshots.toReversed())])
   for (const schedule of schedules) fields.push(['schedule', formatSchedule(schedule)])
   return fields
@@ -373,6 +375,7 @@ export function formatPolicy(policy: Policy | Reply<'policy.show'>): string {
     ...(policy.overcommit_max ? [['overcommit max', `${policy.overcommit_max}`] as const] : []),
     ...(policy.compresses ? [['new volumes', 'compressed'] as const] : []),
     ...(policy.caches ? [['read cache', 'on for new volumes'] as const] : []),
+    ...(policy.settings.disposable ? [['disposable', 'yes'] as const] : []),
     ['state', policy.state],
     ...('capacity' in policy ? capacityFields(policy.capacity) : []),
   ])

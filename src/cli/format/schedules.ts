@@ -13,7 +13,8 @@ export function formatTiming({ every_ms, at, time_zone }: Schedule): string {
 }
 
 /** Says what a schedule takes, as in `group backups to offsite`. */
-export function formatAction({ kind, group, freeze, target }: Schedule): string {
+export function formatAction({ kind, group, freeze, target, reset }: Schedule): string {
+  if (reset) return group ? 'group resets' : 'resets'
   const frozen = freeze ? 'frozen ' : ''
   // A recovery point always covers all volumes of its mirror, so it is not called a group.
   if (kind === 'mirror') return `${frozen}recovery points for cluster ${target}`
@@ -39,7 +40,7 @@ export const namedScheduleColumns: Column<Schedule>[] = [
     align: 'right',
   },
   { header: 'every', value: formatTiming },
-  { header: 'keep', value: formatRetention },
+  { header: 'keep', value: row => (row.reset ? '-' : formatRetention(row)) },
   { header: 'next', value: row => formatTime(row.next_at) },
   { header: 'lock', value: row => (row.lock_ms ? formatInterval(row.lock_ms) : ''), isWide: true },
   { header: 'names', value: row => abbreviate(row.volumes), isWide: true },

@@ -34,7 +34,10 @@ export const projectFlags = {
   'default-policy': limit('policy of its new volumes', 'NAME'),
   policy: list('policy that its volumes may use, or any', 'NAME'),
   target: list('backup target that its tokens may use, or none', 'NAME'),
-  image: list('snapshot outside the project that its tokens may clone, or none', 'VOLUME@NAME'),
+  image: list(
+    'snapshot outside the project that its tokens may clone, a volume for all of its snapshots, or none',
+    'VOLUME[@NAME]',
+  ),
   'keep-deleted': Flags.boolean({
     description: 'keep counting its deleted volumes towards all limits, not only --used-max',
     allowNo: true,

@@ -8,7 +8,6 @@ import { formatRebuild } from '../../cli/format/cluster-restore.ts'
 import { formatRanges } from '../../cli/format/sites.ts'
 import { abbreviate } from '../../cli/format/snapshots.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
-import { parsePastTime } from '../../cli/parse/past-time.ts'
 import { markSuffix, parseBackupName, suffixFlag } from '../../cli/parse/site-flags.ts'
 import {
   catchUp,
@@ -20,6 +19,7 @@ import {
 } from '../../clients/restore/volumes.ts'
 import { systemClock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { parsePastTime } from '../../common/past-time.ts'
 import { renderTable } from '../../common/text/table.ts'
 
 export default class BackupRestore extends ShoalCommand {

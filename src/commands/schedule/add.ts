@@ -9,10 +9,10 @@ import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { limitFlag, parseLimit } from '../../cli/parse/site-flags.ts'
 import { parsePositiveDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
-import { describeShortening, parseRetention } from '../../common/retention.ts'
+import { describeScheduleRisk, parseRetention } from '../../common/retention.ts'
 
 export default class ScheduleAdd extends ShoalCommand {
-  static override summary = 'Take snapshots or backups periodically'
+  static override summary = 'Take snapshots or backups, or reset clones, periodically'
   static override description =
     'The schedule takes snapshots, or with --to backups. It captures each volume as soon as it ' +
     'matches, and then at the start of each interval. The first duration of --keep keeps ' +
@@ -26,12 +26,17 @@ export default class ScheduleAdd extends ShoalCommand {
     'agent, and its disks are captured at one instant. Where a freeze is not possible, the ' +
     'snapshot is taken without one, and an event reports it.\n\n' +
     'A group, and backups that select by label or policy, include the volumes of a project only ' +
-    'with --project or --all-projects, because its users choose their own labels.'
+    'with --project or --all-projects, because its users choose their own labels. Volumes of a ' +
+    'disposable policy are copied only if --volume or --policy names them.\n\n' +
+    'With --reset, the selected clones are reset as by shoal volume reset, first at the start of the ' +
+    'next interval. A clone that is in use, or has a snapshot that was taken by hand, is left until ' +
+    'the next run. With --group, all clones are then left.'
   static override examples = [
     '<%= config.bin %> schedule add --volume db0 --every 1h --keep 24h,7d,4w',
     '<%= config.bin %> schedule add hourly --label tier=gold --every 1h --keep 24h,7d',
     '<%= config.bin %> schedule add nightly --all --to offsite --every 1d --at 02:30 --keep 7d,4w,12mo',
     '<%= config.bin %> schedule add shop --label app=shop --group --freeze --to offsite --every 6h --keep 7d',
+    '<%= config.bin %> schedule add refresh --reset --policy scratch --every 1d --at 03:00',
   ]
   static override args = { name: Args.string({ description: 'schedule name' }) }
   static override flags = {
@@ -73,10 +78,11 @@ export default class ScheduleAdd extends ShoalCommand {
       helpValue: 'ZONE',
     }),
     keep: Flags.string({
-      required: true,
       description: 'retention times, such as 30d or 24h,7d,4w,12mo',
       helpValue: 'DURATIONS',
+      exactlyOne: ['keep', 'reset'],
     }),
+    reset: Flags.boolean({ description: 'reset the selected clones, instead of taking snapshots' }),
     group: Flags.boolean({ description: 'capture all volumes at one instant', default: false }),
     freeze: Flags.boolean({
       description: 'freeze their file systems meanwhile, also in virtual machines',
@@ -123,7 +129,8 @@ export default class ScheduleAdd extends ShoalCommand {
       every_ms,
       at: flags.at?.toLowerCase() ?? null,
       time_zone: flags['time-zone'] ?? (flags.at === undefined ? 'UTC' : ownZone()),
-      keep: parseRetention(flags.keep, every_ms),
+      keep: flags.keep === undefined ? [] : parseRetention(flags.keep, every_ms),
+      ...(flags.reset && { reset: true }),
       group: flags.group,
       freeze: flags.freeze,
       lock_ms: toMs(flags['lock-for']),
@@ -136,13 +143,15 @@ export default class ScheduleAdd extends ShoalCommand {
     const api = this.client(flags)
     const isDryRun = flags['dry-run']
     const { name } = args
+    if (flags.reset && name === undefined)
+      throw new ShoalError('usage', 'a schedule of resets needs a name')
     const send = (dry_run: boolean) =>
       name === undefined
         ? new OwnSchedule(api, body).set(dry_run)
         : api.call('named_schedule.set', { body: { ...body, name, dry_run } })
     const plan = await send(true)
     plan.shortens.push(...(await this.#losingUnscheduled(api, plan)))
-    const risk = describeShortening(plan.shortens)
+    const risk = describeScheduleRisk(plan)
     if (risk && isDryRun) this.note(`needs a confirmation: this would ${risk}`)
     else if (risk) await this.confirmDestructive(risk, name ?? plan.volumes[0]!, flags)
     const set = isDryRun ? plan : await send(false)

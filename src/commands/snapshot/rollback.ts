@@ -1,19 +1,37 @@
 import { Args, Flags } from '@oclif/core'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
+import { abbreviate } from '../../cli/format/snapshots.ts'
+import { atFlag, parseAt } from '../../cli/parse/snapshot-flags.ts'
 import { parseSnapshotName } from '../../common/names.ts'
 
+const volumeOf = (snapshot: string): string => parseSnapshotName(snapshot).volume
+
 export default class SnapshotRollback extends ShoalCommand {
-  static override summary = 'Return a volume to the content of one of its snapshots'
+  static override summary = 'Return volumes to the content of their snapshots'
   static override description =
-    'The volume must be detached. Its present content is kept as the snapshot before-rollback-TIME, ' +
-    'to which you can return. All snapshots stay, including the later ones, and the volume keeps ' +
-    'its size.'
+    'The volumes must be detached, and are rolled back all or none. Their present content is kept ' +
+    'for 7 days as the snapshot before-rollback-TIME, to which you can return. All snapshots stay, ' +
+    'including the later ones, and each volume keeps its size.\n\n' +
+    'Volumes that were captured together, such as a database and its log, are consistent only if ' +
+    'they are also rolled back together. The option --group does that.'
   static override examples = [
     '<%= config.bin %> snapshot rollback db0@before-upgrade --confirm db0',
+    '<%= config.bin %> snapshot rollback data@nightly --group',
+    '<%= config.bin %> snapshot rollback db0 --at 6h',
   ]
-  static override args = { snapshot: Args.string({ required: true, description: 'VOLUME@NAME' }) }
+  static override strict = false
+  static override args = {
+    snapshot: Args.string({
+      required: true,
+      description: 'VOLUME@NAME, or with --at a volume; may be repeated',
+    }),
+  }
   static override flags = {
     ...confirmFlags,
+    at: atFlag,
+    group: Flags.boolean({
+      description: 'also roll back the other volumes that were captured at the same instant',
+    }),
     'no-undo': Flags.boolean({
       description: 'keep no snapshot, and so lose the data that no other snapshot holds',
       default: false,
@@ -21,24 +39,34 @@ export default class SnapshotRollback extends ShoalCommand {
   }
 
   async run(): Promise<void> {
-    const { args, flags } = await this.parse(SnapshotRollback)
+    const { argv, flags } = await this.parse(SnapshotRollback)
     const api = this.client(flags)
-    const name = args.snapshot
-    const { volume } = parseSnapshotName(name)
-    const roll = (dry_run: boolean) =>
-      api.call('snapshot.rollback', {
-        params: { name },
-        body: { undo: !flags['no-undo'], dry_run },
+    const roll = (snapshots: string[], dry_run: boolean, at_ms?: number) =>
+      api.call('snapshot.rollback_group', {
+        body: { snapshots, at_ms, undo: !flags['no-undo'], dry_run },
       })
-    await roll(true)
-    const action = `replace the current data of volume ${volume} with that of ${name}`
-    await this.confirmDestructive(action, volume, flags)
-    const { undo_snapshot } = await roll(false)
-    const note = undo_snapshot ? `; its earlier content is ${undo_snapshot}` : ''
-    this.print(
-      flags.json,
-      { volume, snapshot: name, undo_snapshot },
-      () => `rolled ${volume} back to ${name}${note}`,
+    let plan = await roll(argv as string[], true, parseAt(flags.at))
+    if (flags.group) plan = await roll([...plan.snapshots, ...plan.others], true)
+    const { snapshots, others } = plan
+    const volumes = snapshots.map(volumeOf)
+    const noun = volumes.length === 1 ? 'volume' : 'volumes'
+    const action = `replace the current data of ${noun} ${abbreviate(volumes, 10)} with that of ${abbreviate(snapshots, 10)}`
+    const mixture = `${abbreviate(others.map(volumeOf), 10)}, captured at the same instant, would not be rolled back`
+    const question =
+      others.length > 0 ? `${action}, while ${mixture} (--group avoids that)` : action
+    await this.confirmDestructive(question, volumes[0]!, flags, snapshots)
+    const result = await roll(snapshots, false)
+    const { undo_snapshots } = result
+    const first = { volume: volumes[0], snapshot: snapshots[0] }
+    const lines = snapshots.map((name, index) => {
+      const undo = undo_snapshots[index] ? `; its earlier content is ${undo_snapshots[index]}` : ''
+      return `rolled ${volumes[index]} back to ${name}${undo}`
+    })
+    const undo_snapshot = undo_snapshots[0] ?? null
+    this.print(flags.json, { ...first, undo_snapshot, ...result }, () => lines.join('\n'))
+    if (result.others.length === 0) return
+    this.note(
+      `warning: other volumes were captured at the same instant, and were not rolled back by this command; to do that: shoal snapshot rollback ${result.others.join(' ')}`,
     )
   }
 }

@@ -1,6 +1,8 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { formatTime } from '../../cli/format/snapshots.ts'
 import { settingFlags } from '../../cli/parse/setting-flags.ts'
+import { atFlag, parseAt, parseKeep } from '../../cli/parse/snapshot-flags.ts'
 import { ifAbsentFlag } from '../../cli/repeatable.ts'
 import { parseLabels } from '../../common/labels.ts'
 import { isSnapshotName } from '../../common/names.ts'
@@ -14,11 +16,14 @@ export default class VolumeClone extends ShoalCommand {
     'A clone is usable at once, and stores only its own changes. It reads all other data from ' +
     'the snapshot, which keeps the policy of its volume, until the clone is flattened. Several ' +
     'clones are created all or none. A volume may be cloned while it is in use: the clone holds ' +
-    'what a power failure would have left. The seventh generation of clones is flattened automatically.'
+    'what a power failure would have left. The seventh generation of clones is flattened automatically.\n\n' +
+    'A clone with --keep is purged after that time, without the recycle bin, but never while it is ' +
+    'in use. shoal volume reset returns a clone to a newer snapshot of its source.'
   static override examples = [
     '<%= config.bin %> volume clone db0@nightly staging',
     '<%= config.bin %> volume clone image@v2 vm1 vm2 vm3 --policy fast',
     '<%= config.bin %> volume clone db0 db1 --size 200GiB',
+    '<%= config.bin %> volume clone db0 test0 --at 6h --keep 3d',
   ]
   static override strict = false
   static override args = {
@@ -29,6 +34,11 @@ export default class VolumeClone extends ShoalCommand {
     policy: Flags.string({
       description: "policy that protects the clones (default: that of the snapshot's volume)",
       helpValue: 'NAME',
+    }),
+    at: atFlag,
+    keep: Flags.string({
+      description: 'purge the clones after this time, unless they are in use',
+      helpValue: 'DURATION',
     }),
     size: Flags.string({
       description: 'size of the clones (default: that of the source)',
@@ -61,13 +71,17 @@ export default class VolumeClone extends ShoalCommand {
         size: flags.size === undefined ? undefined : parseSize(flags.size),
         ...parseSettings(volumeSettings, flags),
         encrypt: flags.encrypt,
+        at_ms: parseAt(flags.at),
+        keep_ms: parseKeep(flags.keep) ?? undefined,
         if_absent: flags['if-absent'],
       },
     })
-    this.print(flags.json, clones, () =>
-      clones.map(one => `created ${one.name} from ${args.snapshot}`).join('\n'),
-    )
     const [first] = clones
+    const source = (flags.at && first?.parent?.snapshot) || args.snapshot
+    const until = first?.expires_at ? `, until ${formatTime(first.expires_at)}` : ''
+    this.print(flags.json, clones, () =>
+      clones.map(one => `created ${one.name} from ${source}${until}`).join('\n'),
+    )
     if (first?.parent?.unencrypted) {
       this.note(
         'warning: only new data is encrypted; to encrypt a copy of the inherited data: ' +

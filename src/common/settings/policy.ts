@@ -37,6 +37,13 @@ export const policySettings = {
     label: 'Overcommitment',
     help: 'refuse volumes whose sizes add up to more than this many times its disks',
   }),
+  disposable: setting(onOrOff, {
+    default: false,
+    label: 'Disposable',
+    help: 'its volumes can be made again, so they never block maintenance or make the status an error',
+    risk: (subject, isOn) =>
+      isOn ? `make ${subject} disposable, so that most schedules skip its volumes` : null,
+  }),
 } satisfies SettingTable
 
 /** The values of all settings of a policy, by key. */

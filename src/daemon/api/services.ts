@@ -24,6 +24,8 @@ import { thawDevice, whileFrozen } from '../../filesystems/freeze.ts'
 import { Fstab } from '../../filesystems/fstab.ts'
 import { thawGuest, whileGuestsFrozen } from '../../filesystems/guest-freeze.ts'
 import { findGuests } from '../../filesystems/guests.ts'
+import { ResetSchedules } from '../../services/branches/reset-schedules.ts'
+import { Resets } from '../../services/branches/resets.ts'
 import { Capacity } from '../../services/cluster/capacity/capacity.ts'
 import type { SmartData } from '../../services/cluster/disks/smart-findings.ts'
 import { eventsWithin, withNamedSubjects } from '../../services/cluster/event-subjects.ts'
@@ -79,7 +81,9 @@ import { Scrubs } from '../../services/volume/scrubs.ts'
 import { VolumeSearch } from '../../services/volume/search.ts'
 import { awaitFences } from '../../services/volume/sharing.ts'
 import { shrinkVolume } from '../../services/volume/shrink.ts'
+import { SnapshotEdits } from '../../services/volume/snapshots/edits.ts'
 import { Freezer } from '../../services/volume/snapshots/freezer.ts'
+import { Rollbacks } from '../../services/volume/snapshots/rollbacks.ts'
 import { Snapshots } from '../../services/volume/snapshots/snapshots.ts'
 import { SocketUsers } from '../../services/volume/socket-users.ts'
 import { type ReadFreeSpace, SpaceLimiter } from '../../services/volume/space/limits.ts'
@@ -174,7 +178,7 @@ export function buildServices(init: ServicesInit): Services {
     flattens: new Flattens(cluster, forRewrites),
     snapshots,
     ...space,
-    clones: new Clones(cluster, { snapshots, random: systemRandom, presenceOf }),
+    ...snapshotUsers(init, snapshots, presenceOf),
     schedules: new Schedules(cluster),
     ...transfer,
     scrubs: new Scrubs(cluster, scrubs),
@@ -245,6 +249,21 @@ function spaceServices({ cluster, clock, peer, config }: ServicesInit, capacity:
       one.project === project ? name : [],
     )
   return { snapshots, freezer, spaceWatch, projects: new Projects(cluster, groupsOf), projectMeter }
+}
+
+/** Creates the services that change snapshots, and make volumes from them. */
+function snapshotUsers(
+  { cluster, peer }: ServicesInit,
+  snapshots: Snapshots,
+  presenceOf: PresenceOf,
+) {
+  return {
+    snapshotEdits: new SnapshotEdits(cluster),
+    rollbacks: new Rollbacks(cluster, snapshots, systemRandom),
+    clones: new Clones(cluster, { snapshots, random: systemRandom, presenceOf }),
+    resets: new Resets(cluster, () => peer.peerId),
+    resetSchedules: new ResetSchedules(cluster),
+  }
 }
 
 function transferServices(

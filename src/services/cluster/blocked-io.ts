@@ -4,6 +4,7 @@
 
 import type { Finding } from '../../common/finding.ts'
 import type { ClusterState, PeerRecord, PolicyRecord } from '../../data/state.ts'
+import { disposablePolicies } from '../../state/documents/disposable.ts'
 import { type Liveness, reachAdvice } from './liveness.ts'
 import { type PolicyState, type PresenceOf, policyState, volumesOf, volumesText } from './views.ts'
 
@@ -59,7 +60,9 @@ export function blockedIoFindings(
   presenceOf: PresenceOf,
   isRunning: Liveness['isRunning'] = () => false,
 ): Finding[] {
+  const disposable = disposablePolicies(state)
   return state.policies.flatMap(policy => {
+    if (disposable.has(policy.id)) return []
     const blocking = blockingPeers(state, policy, presenceOf)
     const names = blocking.join(', ')
     if (names === '') return []

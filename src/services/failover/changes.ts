@@ -16,12 +16,21 @@ function write(state: ClusterState, old: Workload, next?: Workload): Command {
   return { type: 'write_documents', writes: [workloadWrite(state, old, next)] }
 }
 
-/** Makes a candidate of an enabled service its owner. */
-export function assignCommand(state: ClusterState, service: Service, owner: number): Command {
-  const { epoch } = service
+/** Makes a candidate of an enabled service its owner. `isPlanned` is false if the former one has failed. */
+export function assignCommand(
+  state: ClusterState,
+  service: Service,
+  owner: number,
+  isPlanned = true,
+): Command {
   if (!isWorkload(service))
-    return { type: 'assign_service', id: service.id, expected: epoch, owner }
-  return write(state, service, { ...service, owner, epoch: epoch + 1 })
+    return { type: 'assign_service', id: service.id, expected: service.epoch, owner }
+  return write(state, service, withOwner(service, owner, isPlanned))
+}
+
+function withOwner(workload: Workload, owner: number, isPlanned: boolean): Workload {
+  const epoch = workload.epoch + 1
+  return { ...workload, owner, epoch, ...(isPlanned && { planned_epoch: epoch }) }
 }
 
 /** Replaces the report of a candidate. */
@@ -56,8 +65,7 @@ export function updateAndAssign(
   owner: number,
 ): Command[] {
   if (owner === service.owner) return [updateCommand(state, service, settings)]
-  if (isWorkload(service))
-    return [updateCommand(state, { ...service, owner, epoch: service.epoch + 1 }, settings)]
+  if (isWorkload(service)) return [updateCommand(state, withOwner(service, owner, true), settings)]
   const commands = [assignCommand(state, service, owner), updateCommand(state, service, settings)]
   // Removing the owner would raise the epoch that the assignment expects, and a disabled export takes none.
   return service.settings.is_enabled ? commands : commands.reverse()

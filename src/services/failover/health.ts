@@ -2,6 +2,7 @@
 
 import { type Finding, firstOfEachCode } from '../../common/finding.ts'
 import { type ClusterState, peerName } from '../../data/state.ts'
+import { isDisposable } from '../../state/documents/disposable.ts'
 import { whyIsolated } from '../../state/exports/client-networks.ts'
 import {
   allServices,
@@ -15,9 +16,11 @@ import {
   serviceCommand,
   serviceName,
   serviceTitle,
+  volumesOf,
 } from '../../state/exports/services.ts'
 import { isShare } from '../../state/exports/workloads.ts'
 import { isTrusted } from '../../state/grants.ts'
+import { volumeWithId } from '../../state/lookups.ts'
 import { reservedVolumes } from '../../state/sites.ts'
 import type { HealthSource } from '../cluster/health-source.ts'
 import { hasOpenPorts } from './source-ports.ts'
@@ -104,6 +107,15 @@ function substituteFor(state: ClusterState, service: Service): string | undefine
   return able.find(one => one.id !== candidates[0]?.peer)?.name
 }
 
+/** Returns whether a workload is starting because it was enabled or moved, and not after a failure. */
+function isStartingAsPlanned(state: ClusterState, service: Service): boolean {
+  if (!isWorkload(service) || service.owner === null) return false
+  const isStarting = ['starting', 'pending'].includes(candidateState(state, service, service.owner))
+  return (
+    isStarting && service.planned_epoch === service.epoch && !failedStartOn(service, service.owner)
+  )
+}
+
 function serviceFinding(state: ClusterState, service: Service): Finding | undefined {
   const title = serviceTitle(state, service)
   if (!service.settings.is_enabled) {
@@ -137,9 +149,15 @@ function serviceFinding(state: ClusterState, service: Service): Finding | undefi
   )
   // The error of a server needs its own step, even while another peer is down.
   const about = down.length === faults.length ? down.map(({ peer }) => `peer ${peer}` as const) : []
+  if (isStartingAsPlanned(state, service)) {
+    const message = `${title} is starting on ${peerName(state, service.owner)}`
+    const next = `wait; to see its progress: ${serviceCommand(state, service, 'show')}`
+    return { health: 'warn', code: 'service_starting', message, next }
+  }
   if (!isServed(state, service)) {
     const message = `no peer serves ${title}${faults.length > 0 ? ` (${faults.join('; ')})` : ''}`
-    return { health: 'error', code: 'service_down', message, next, about }
+    const isSpare = volumesOf(service).every(id => isDisposable(state, volumeWithId(state, id)!))
+    return { health: isSpare ? 'warn' : 'error', code: 'service_down', message, next, about }
   }
   if (faults.length === 0) return undefined
   const impairment = faultOf(state, service, service.owner!)

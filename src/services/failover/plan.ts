@@ -200,7 +200,7 @@ function assign(
   owner: number,
   fault: Fault | null,
 ): Command[] {
-  const command = assignCommand(state, service, owner)
+  const command = assignCommand(state, service, owner, fault === null || fault.kind === 'leaving')
   if (fault === null) return [command]
   const [from, to] = [peerName(state, service.owner), peerName(state, owner)]
   const move = `${serviceTitle(state, service)} moves from ${from} to ${to}`

@@ -113,15 +113,29 @@ function removeTarget(state: ClusterState): Command[] {
 /** A user who signs in gets a token without the operator, and could clone the images with it. */
 function removeImage(state: ClusterState): Command[] {
   const project = [...projects.all(state).values()].find(one => one.images?.length)
-  if (!project) return []
+  if (!project) return removeSource(state)
   const [id, ...images] = project.images!
   const removal = writeCommands([projects.write(state, project.name, { ...project, images })])
   const volume = state.volumes.find(one => snapshotsOf(one).some(snapshot => snapshot.id === id))
   // The snapshot has been deleted.
   if (!volume) return removal
   const image = `${volume.name}@${snapshotsOf(volume).find(one => one.id === id)!.name}`
-  const message = `the recovery has withdrawn the image ${image}. If it is still right, list it in: shoal project set ${project.name} --image`
-  return [...removal, withdrawnEvent(`project ${project.name}`, message)]
+  return [...removal, withdrawnImageEvent(project.name, image)]
+}
+
+/** Does the same for a volume whose snapshots a project may clone. */
+function removeSource(state: ClusterState): Command[] {
+  const project = [...projects.all(state).values()].find(one => one.sources?.length)
+  if (!project) return []
+  const [id, ...sources] = project.sources!
+  const removal = writeCommands([projects.write(state, project.name, { ...project, sources })])
+  const volume = state.volumes.find(one => one.id === id)
+  return volume ? [...removal, withdrawnImageEvent(project.name, volume.name)] : removal
+}
+
+function withdrawnImageEvent(project: string, image: string): Command {
+  const message = `the recovery has withdrawn the image ${image}. If it is still right, list it in: shoal project set ${project} --image`
+  return withdrawnEvent(`project ${project}`, message)
 }
 
 function withdrawnEvent(subject: string, message: string): Command {

@@ -19,10 +19,12 @@ import { volumeNamed } from '../../data/state-delta.ts'
 import { projectLookup, projectPolicyOf } from '../../state/documents/projects.ts'
 import { expectSourceWipes } from '../../state/documents/source-wipes.ts'
 import { newKey } from '../../state/keys.ts'
-import { findSnapshot, findVolume, parentOf } from '../../state/lookups.ts'
+import { findSnapshot, findVolume, fullName, parentOf } from '../../state/lookups.ts'
+import { findSnapshotsAt } from '../../state/snapshot-choice.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
 import { sweepAdvice } from '../cluster/sweeps.ts'
 import type { PresenceOf } from '../cluster/views.ts'
+import { expiryCommand } from './clone-lifetime.ts'
 import { finishThick, isTaken, settingRules } from './if-absent.ts'
 import { checkNewSettings, createVolumes } from './settings.ts'
 import { refuseRepeated } from './snapshots/guards.ts'
@@ -50,6 +52,10 @@ export interface NewClones extends Partial<VolumeSettings> {
   size?: number
   /** Give the clones a key of their own. Otherwise they are encrypted like the source. */
   encrypt?: boolean | undefined
+  /** Selects the newest snapshot of the source volume that was taken until this time. */
+  at_ms?: number | undefined
+  /** The time after which the clones are purged. */
+  keep_ms?: number | undefined
   /** Accept equal clones of these names. */
   if_absent?: boolean
 }
@@ -77,7 +83,7 @@ export class Clones {
    *   exceeded; `refused` if the size is less than that of the source; the errors of `checkNewSettings`.
    */
   async create(
-    source: string,
+    named: string,
     wanted: NewClones,
     { caller, signal }: { caller: Caller; signal?: AbortSignal },
   ): Promise<VolumeView[]> {
@@ -85,9 +91,15 @@ export class Clones {
     const { shared: _, ...settings } = pickSettings(volumeSettings, wanted)
     refuseRepeated(names)
     const state = await this.#cluster.state()
+    const source =
+      wanted.at_ms === undefined
+        ? named
+        : fullName(findSnapshotsAt(state, [named], wanted.at_ms)[0]!)
     const origin = describeSource(state, source)
+    // A retry comes later, when the same time of day or age may select another snapshot.
+    const key = source === named ? origin.key : `history ${origin.volume.id}`
     // A flatten removes the parent, so only a label can show a later retry where the data came from.
-    const marker = wanted.if_absent && { [cloneSourceLabel]: origin.key }
+    const marker = wanted.if_absent && { [cloneSourceLabel]: key }
     const labels = checkLabels({ ...wanted.labels, ...marker })
     try {
       const request = { ...wanted, labels, settings, caller }
@@ -119,7 +131,7 @@ export class Clones {
   }
 
   async #clone(source: string, request: Request, isTemporary: boolean) {
-    const { names, labels } = request
+    const { names, labels, keep_ms } = request
     const { state, volumes } = await createVolumes(this.#cluster, async state => {
       const policy = checkClones(state, source, request)
       const { volume, snapshot } = findSnapshot(state, source)
@@ -135,7 +147,11 @@ export class Clones {
       const size_bytes = request.size ?? snapshot.size_bytes
       const wipes = options.key ? expectSourceWipes(state, volume, options.key.id) : []
       const settings = withLimitsOf(volume, request)
-      return { command, size_bytes, policy, settings, completion: () => writeCommands(wipes) }
+      const completion = (id: number) => [
+        ...writeCommands(wipes),
+        ...(keep_ms === undefined ? [] : [expiryCommand(state, id, keep_ms)]),
+      ]
+      return { command, size_bytes, policy, settings, completion }
     })
     return volumeViews(state, this.#init.presenceOf, undefined, volumes)
   }
@@ -153,6 +169,8 @@ export class Clones {
       await refuseDifferent(view.name, request, view, {
         ...settingRules(state, view.name, request),
         names: true,
+        at_ms: true,
+        keep_ms: (request.keep_ms ?? null) === view.keep_ms,
         // A clone may have grown since its creation.
         size: size <= view.size,
         policy: policy === null || policy === view.policy,

@@ -24,7 +24,7 @@ import type { Capacity } from '../cluster/capacity/capacity.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
 import { refuseUnclonable } from './clones.ts'
 import type { DeletedVolumeSchema } from './schemas.ts'
-import { refuseUndeletable } from './snapshots/guards.ts'
+import { refuseRepeated, refuseUndeletable } from './snapshots/guards.ts'
 import type { MeasureVolumes } from './usage.ts'
 
 /** A volume in the recycle bin. Sizes are bytes. */
@@ -77,27 +77,41 @@ export class RecycleBin {
     purge: boolean,
     keepSnapshots = false,
   ): Promise<DeletedVolumeView | null> {
-    const kept = await this.#cluster.change(async state => {
-      const volume = findVolume(state, name)
-      refuseIfProtected(volume)
-      refuseIfAttached(state, volume)
+    return (await this.deleteAll([name], purge, keepSnapshots))[0]!
+  }
+
+  /** Deletes several volumes like `delete`, all or none, and returns the result for each. */
+  async deleteAll(
+    names: readonly string[],
+    purge: boolean,
+    keepSnapshots = false,
+  ): Promise<(DeletedVolumeView | null)[]> {
+    refuseRepeated(names)
+    const entries = await this.#cluster.change(async state => {
+      const volumes = names.map(name => findVolume(state, name))
       const nowMs = await this.#cluster.nowMs()
-      for (const snapshot of snapshotsOf(volume))
-        refuseUndeletable(state, { volume, snapshot }, { nowMs, force: false })
-      const keeps = keepSnapshots && snapshotsOf(volume).length > 0
-      if (keeps) refuseUnclonable(state, volume)
-      const plain = purge ? 'delete_volume' : 'recycle_volume'
+      const writes = volumes.map(volume => {
+        refuseIfProtected(volume)
+        refuseIfAttached(state, volume)
+        for (const snapshot of snapshotsOf(volume))
+          refuseUndeletable(state, { volume, snapshot }, { nowMs, force: false })
+        const keeps = keepSnapshots && snapshotsOf(volume).length > 0
+        if (keeps) refuseUnclonable(state, volume)
+        const plain = purge ? 'delete_volume' : 'recycle_volume'
+        return { type: keeps ? 'recycle_keeping_snapshots' : plain, volume: volume.id } as const
+      })
       return {
-        writes: { type: keeps ? 'recycle_keeping_snapshots' : plain, volume: volume.id },
-        reply: ({ state }) => {
-          const kept = volumeWithId(state, volume.id)
-          return kept && isRecycled(kept) ? viewOf(state, kept, null) : null
-        },
+        writes,
+        reply: ({ state }) =>
+          volumes.map(({ id }) => {
+            const kept = volumeWithId(state, id)
+            return kept && isRecycled(kept) ? viewOf(state, kept, null) : null
+          }),
       }
     })
-    if (!kept || !purge) return kept
-    await this.purge(kept.name)
-    return null
+    if (!purge) return entries
+    for (const entry of entries) if (entry) await this.purge(entry.name)
+    return entries.map(() => null)
   }
 
   /**

@@ -342,9 +342,26 @@ export const VolumeSchema = Model('Volume', {
       }),
     }),
   ),
+  expires_at: Type.Optional(
+    Nullable(Type.String({ description: 'when the clone is purged, unless it is in use' })),
+  ),
+  keep_ms: Type.Optional(
+    Nullable(Type.Integer({ description: 'the lifetime that the clone was last given' })),
+  ),
   snapshots: Type.Array(Type.String(), { description: 'their names after the @, oldest first' }),
   schedules: Type.Array(ScheduleSchema),
   labels: LabelsSchema,
   former_names: Type.Array(Type.String(), { description: 'its latest names before a rename' }),
   created_at: Type.String(),
+})
+
+/** The schema of `RollbackResult`. */
+export const RollbackSchema = Type.Object({
+  snapshots: Type.Array(Type.String()),
+  undo_snapshots: Type.Array(Type.String(), {
+    description: 'they have the earlier content, in the order of `snapshots`',
+  }),
+  others: Type.Array(Type.String(), {
+    description: 'the snapshots of further volumes that were taken at the same instant',
+  }),
 })

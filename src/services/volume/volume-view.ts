@@ -44,6 +44,7 @@ import { effectivePolicyState } from '../cluster/blocked-io.ts'
 import { snapshotLimits } from '../cluster/capacity/space-limits.ts'
 import { afterCompression, type Used, usageEstimator } from '../cluster/capacity/used-space.ts'
 import { type PresenceOf, worstState } from '../cluster/views.ts'
+import { lifetimeOf } from './clone-lifetime.ts'
 import { exportUri } from './nbd-uri.ts'
 import type { AttachmentSchema, VolumeSchema } from './schemas.ts'
 import { volumeStore } from './settings.ts'
@@ -189,6 +190,8 @@ function viewOf(
       weaker_policy: weakerPolicy(state, volume),
       unencrypted: isEncrypted(volume) && inheritsPlaintext(state, volume),
     },
+    expires_at: volume.expiry ? new Date(volume.expiry.expires_ms).toISOString() : null,
+    keep_ms: lifetimeOf(volume),
     snapshots: snapshotsOf(volume).map(one => one.name),
     schedules: scheduleViews(state, volume),
     labels: volume.labels,

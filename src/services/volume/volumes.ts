@@ -56,6 +56,7 @@ import {
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
 import { feasibleCopies } from '../cluster/policies/default-policy.ts'
 import type { PresenceOf } from '../cluster/views.ts'
+import { planExpiry } from './clone-lifetime.ts'
 import { finishThick, isTaken, settingRules } from './if-absent.ts'
 import { layoutOf, type VolumeLayout } from './layout.ts'
 import { type ListQuery, selectPage } from './listing.ts'
@@ -81,6 +82,13 @@ export interface NewVolume extends Partial<VolumeSettings> {
   labels?: Labels
   /** Accept an equal volume of this name. */
   if_absent?: boolean
+}
+
+/** Parameters of `shoal volume set`. */
+export interface VolumeChanges extends Partial<VolumeSettings> {
+  labels?: LabelChanges
+  /** The time from now after which a clone is purged, or null if it is to stay. */
+  keep_ms?: number | null | undefined
 }
 
 /** A recovery plan and its outcome. `refused` counts the promotions that were rejected. */
@@ -243,17 +251,20 @@ export class Volumes {
   }
 
   /**
-   * Changes the given settings and labels, all or none.
+   * Changes the given settings, labels and expiry, all or none.
    * @throws ShoalError `no_space` if a thick volume does not fit; the errors of `planSettings` and `setLabels`.
    */
   async set(
     name: string,
-    { labels, ...changes }: Partial<VolumeSettings> & { labels?: LabelChanges },
+    { labels, keep_ms, ...changes }: VolumeChanges,
     caller: Caller,
   ): Promise<VolumeView> {
     const wanted = pickSettings(volumeSettings, changes)
+    const nowMs = keep_ms ? await this.#cluster.nowMs() : 0
     return this.#change(name, (volume, state) => {
       const commands = planSettings(state, volume, wanted, caller)
+      if (keep_ms !== undefined)
+        commands.push(...planExpiry(state, volume, keep_ms, { caller, nowMs }))
       return labels ? [...commands, labelCommand(volume, labels)] : commands
     })
   }

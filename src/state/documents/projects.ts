@@ -5,6 +5,7 @@ import { ShoalError } from '../../common/errors.ts'
 import { Collection } from '../../data/documents.ts'
 import type { Referent } from '../../data/references.ts'
 import { type ClusterState, policyName } from '../../data/state.ts'
+import type { OwnedSnapshot } from '../lookups.ts'
 
 /** The limits of a project. Null means that there is none. */
 export interface ProjectLimits {
@@ -40,6 +41,8 @@ export interface Project extends ProjectLimits {
   targets?: string[]
   /** The IDs of the snapshots outside the project that its tokens may clone. */
   images?: number[]
+  /** The IDs of the volumes outside the project of which its tokens may clone every snapshot. */
+  sources?: number[] | undefined
 }
 
 /** The projects of the cluster. The key is the project's name. */
@@ -95,6 +98,17 @@ export function projectOfToken(state: ClusterState, prefix: string): Project {
   const sizes = { size_max: null, used_max: null, volumes_max: null, snapshots_max: null }
   const unlimited = { name: `${prefix}*`, prefix, ...sizes, lock_max_ms: null, policies: null }
   return projectLookup(state)(prefix) ?? unlimited
+}
+
+/** Returns the test for the snapshots that a token with this prefix may clone. Null stands for no prefix. */
+export function readableWith(
+  state: ClusterState,
+  prefix: string | null,
+): (snapshot: OwnedSnapshot) => boolean {
+  if (prefix === null) return () => true
+  const { images = [], sources = [] } = projectOfToken(state, prefix)
+  return ({ volume, snapshot }) =>
+    volume.name.startsWith(prefix) || sources.includes(volume.id) || images.includes(snapshot.id)
 }
 
 /** Returns what identifies a project in measurements, which a later one of its name must not get. */

@@ -86,6 +86,8 @@ export interface Workload extends Omit<FloatingService, 'settings' | 'assigned_m
   /** The peers on which its last start has failed (rule W4). */
   failures: { peer: number; error: string }[]
   profile?: Profile
+  /** The epoch of an assignment that no failure has caused, until its owner serves. */
+  planned_epoch?: number
   /** Whether a candidate has ever been removed from the cluster. */
   has_lost_peer?: true
   maintenance?: Maintenance
@@ -202,7 +204,8 @@ export function withReport(old: Workload, report: ServiceReport): Workload {
   const causeOf = (failure?: { error: string }) => failure?.error.split(';')[0]
   const passed = causeOf(old.failures.find(one => one.peer === report.peer))
   const failures = old.failures.filter(one => causeOf(one) !== passed)
-  return { ...old, reports, failures, has_served: true }
+  const { planned_epoch: _, ...served } = old
+  return { ...served, reports, failures, has_served: true }
 }
 
 /**
@@ -213,11 +216,13 @@ const needs: Partial<Record<Command['type'], 'deleted' | 'disabled'>> = {
   create_service: 'deleted',
   create_target: 'deleted',
   delete_volume: 'deleted',
+  expire_volume: 'deleted',
   recycle_keeping_snapshots: 'deleted',
   recycle_volume: 'deleted',
   rename_volume: 'deleted',
   set_shared: 'deleted',
   shrink_volume: 'deleted',
+  reset_clones: 'disabled',
   rollback_volume: 'disabled',
   start_restore_in_place: 'disabled',
 }
@@ -232,10 +237,16 @@ export async function refuseIfClaimed(commands: Command[], read: () => Promise<C
       refuseIfMirrorIsServed(await read(), one.key)
     const need = needs[one.type]
     if (!need || (one.type === 'set_shared' && !one.shared)) continue
-    const [state, { volume }] = [await read(), one as { volume: number }]
-    const workload = workloadOf(state, volume)
-    if (workload && (need === 'deleted' || workload.settings.is_enabled))
-      throw claimedError(state, volume, workload, need)
+    const state = await read()
+    const volumes =
+      one.type === 'reset_clones'
+        ? one.clones.map(([id]) => id)
+        : [(one as { volume: number }).volume]
+    for (const volume of volumes) {
+      const workload = workloadOf(state, volume)
+      if (workload && (need === 'deleted' || workload.settings.is_enabled))
+        throw claimedError(state, volume, workload, need)
+    }
   }
 }
 

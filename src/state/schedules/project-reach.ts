@@ -52,7 +52,7 @@ export function avoidsTenants(schedule: Reach): boolean {
  * Returns the prefix of a token that may change the volume called `name`, if there is one. An expired
  * token counts, because its holder has chosen the labels.
  */
-function tokenPrefixOf({ api_tokens }: ClusterState, name: string): string | undefined {
+export function tokenPrefixOf({ api_tokens }: ClusterState, name: string): string | undefined {
   return api_tokens.find(token => isTenantOf(token, name))?.scope?.prefix
 }
 

@@ -18,9 +18,11 @@ import {
   type SnapshotRecord,
   type VolumeRecord,
 } from '../../data/state.ts'
+import { isDisposable } from '../documents/disposable.ts'
 import { volumeWithId } from '../lookups.ts'
 import { hasUnacceptedGaps, reservedVolumes, volumeById } from '../sites.ts'
 import { avoidsTenants, reaches } from './project-reach.ts'
+import { resetSchedules } from './resets.ts'
 
 /**
  * The most volumes in a group, which is the same as for a mirror. All of them pause their writes
@@ -146,7 +148,7 @@ export function scheduleWrites(state: ClusterState, schedule: NamedSchedule): Do
 
 /** Returns the writes that remove the schedule with this key, if it exists. */
 export function removalWrites(state: ClusterState, key: string): DocumentWrite[] {
-  return [schedules.write(state, key, undefined), scheduleProgress.write(state, key, undefined)]
+  return [schedules, scheduleProgress, resetSchedules].map(one => one.write(state, key, undefined))
 }
 
 /**
@@ -246,7 +248,10 @@ export function selects(
   return matchesSelector(state, schedule, volume) && reaches(state, schedule, volume)
 }
 
-/** Returns whether a volume has the labels and the policy that a schedule asks for, whoever owns it. */
+/**
+ * Returns whether a volume has the labels and the policy that a schedule asks for, whoever owns it. A
+ * disposable volume matches only if the schedule names it or its policy.
+ */
 export function matchesSelector(
   state: ClusterState,
   schedule: NamedSchedule,
@@ -255,6 +260,8 @@ export function matchesSelector(
   // A locked snapshot would prevent its removal, and a drill would stall the rest of its group.
   if (isScratch(volume)) return false
   if (schedule.volume_ids?.includes(volume.id) === false) return false
+  const isNamed = schedule.volume_ids !== undefined || schedule.policy !== null
+  if (!isNamed && isDisposable(state, volume)) return false
   const hasPolicy = schedule.policy === null || schedule.policy === policyName(state, volume.policy)
   return hasPolicy && matchesLabels(volume.labels, schedule.labels)
 }
@@ -329,11 +336,12 @@ export function unitsOf(state: ClusterState, schedule: NamedSchedule): VolumeRec
 
 /** Returns the commands after which the schedules that select the policy `from` select it by its new name. */
 export function followPolicyRename(state: ClusterState, from: string, to: string): Command[] {
-  return writeCommands(
-    namedSchedules(state)
-      .filter(one => one.policy === from)
-      .map(one => schedules.write(state, one.name, { ...one, policy: to })),
-  )
+  const copies = namedSchedules(state).filter(one => one.policy === from)
+  const resets = [...resetSchedules.all(state).values()].filter(one => one.policy === from)
+  return writeCommands([
+    ...copies.map(one => schedules.write(state, one.name, { ...one, policy: to })),
+    ...resets.map(one => resetSchedules.write(state, one.name, { ...one, policy: to })),
+  ])
 }
 
 /** Returns the volumes that match the selector of a schedule, and that it leaves out as those of tenants. */

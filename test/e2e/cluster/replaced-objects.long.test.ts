@@ -146,6 +146,9 @@ const tinyDisk =
 const withoutWeakPolicy: Replacement = (_, { api }) =>
   api.call('policy.delete', { params: { name: 'weak' } })
 
+const branch: Replacement = (_, { api }) =>
+  api.call('volume.clone', { params: { name: 'db@s' }, body: { names: ['branch'], policy: null } })
+
 /** For each command: a line that asks, the replacement, and what the cluster needs before that. */
 const lines: Record<string, [string, Replacement, Replacement?]> = {
   'export create': ['--from p2 --takeover', peer('p2'), exportOnP2],
@@ -178,6 +181,7 @@ const lines: Record<string, [string, Replacement, Replacement?]> = {
   'volume delete': ['plain', volume('plain')],
   'volume purge': ['gone', volume('gone~2')],
   'volume reservation clear': ['lun', volume('lun')],
+  'volume reset': ['branch', volume('branch'), branch],
   'volume resize': ['plain 50TiB', volume('plain')],
   'volume set': ['plain --policy weak', volume('plain')],
 }
@@ -276,8 +280,8 @@ const realLines: Record<string, [string, () => unknown, (() => unknown)?]> = {
   'schedule release': ['--all', swapVolume, unprotectedVolume],
 }
 
-// These name only the cluster, whose name cannot pass to another.
-const others = /^cluster /
+// These name only the cluster, whose name cannot pass to another, or files that they only rename.
+const others = /^cluster |^service allow$/
 
 async function startCluster(): Promise<ApiFixture> {
   const fixture = await startApi(data => Object.assign(data, { state: routeCluster(), selfId: 1 }))

@@ -37,7 +37,7 @@ const backupJobs = [
 ] as const
 
 /** The commands that are refused until the level is raised. A feature of the newest level adds its own. */
-const newCommands: string[] = []
+const newCommands = ['schedule add refresh --label branch --reset --every 1d']
 
 /** Commands that ask other peers for their part of the answer. */
 const reports = [

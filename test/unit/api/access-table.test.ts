@@ -68,6 +68,14 @@ const named: Record<string, (v: string) => { query?: string; body?: object; path
   'snapshot.space': v => [{ body: { snapshots: ['lab-x@s', `${v}@s`] } }],
   'snapshot.label': v => [{ path: `${v}@s`, body: { labels: {} } }],
   'snapshot.rollback': v => [{ path: `${v}@s` }],
+  'snapshot.rollback_group': v => [
+    { body: { snapshots: ['lab-x@s', `${v}@s`] } },
+    { body: { snapshots: ['lab-x', v], at_ms: 1 } },
+  ],
+  'snapshot.set': v => [{ body: { snapshots: ['lab-x@s', `${v}@s`], keep_ms: null } }],
+  'snapshot.rename': v => [{ path: `${v}@s`, body: { name: 't' } }],
+  'volume.reset': v => [{ body: { volumes: ['lab-x', v] } }],
+  'volume.delete_several': v => [{ body: { volumes: ['lab-x', v] } }],
   'snapshot.create': v => [{ body: { snapshots: ['lab-x@s', `${v}@s`] } }],
   'snapshot.delete': v => [{ body: { snapshots: ['lab-x@s', `${v}@s`] } }],
   'schedule.add': path => [

@@ -71,6 +71,26 @@ test('a dump changes nothing in its cluster, and makes a new one equal', async (
   assert.equal(await dump(fresh), saved)
 })
 
+test('a file describes a branch, its expiry, its schedule and its disposable policy', async () => {
+  const fixture = await start()
+  const { api } = fixture
+  await apply(fixture, basics)
+  await api.call('snapshot.create', {
+    body: { snapshots: ['db@night'], keep_ms: null, lock_ms: null, freeze: false },
+  })
+  const branches = (keep: string) => `
+    policy = [{ name = "scratch", replicas = 1, disposable = true }]
+    project = [{ name = "dev", images = ["db"] }]
+    volume = [{ name = "dev-a", from = "db", at = "now", keep = "${keep}", policy = "scratch" }]
+    schedule = [{ name = "refresh", project = "dev", labels = [], reset = true, every = "1d" }]`
+  await apply(fixture, branches('3d'))
+  await apply(fixture, branches('5d'))
+  const { parent, keep_ms } = await api.call('volume.show', { params: { name: 'dev-a' } })
+  assert.equal([parent?.snapshot, keep_ms], ['db@night', 5 * 86_400_000])
+  assert.equal((await api.call('named_schedule.list'))[0]!.volumes, ['dev-a'])
+  assert.equal(await plan(fixture, formatToml(await dump(fixture))), [])
+})
+
 test('a dump matches its cluster with a rate that only the API accepts', async () => {
   const { api } = await start()
   const body = { per_disk: null, per_peer: null, total: null, disk_rate: 500_000 }

@@ -1,7 +1,7 @@
 // Tests the times that `shoal backup restore --at` accepts.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { parsePastTime } from '../../../src/cli/parse/past-time.ts'
+import { parsePastTime } from '../../../src/common/past-time.ts'
 
 const test = suite('past times')
 const nowMs = new Date(2030, 1, 1, 9, 30).getTime()

@@ -82,6 +82,17 @@ test('a service leaves an owner whose lease is over, for a standby that has one'
   assert.is(state.events.at(-1)!.message, 'share docs1 moves from p1 to p3: its lease is over')
 })
 
+test('a start is a warning after a drain, and an error after a failure', () => {
+  const codesAfter = (peerState: 'draining' | 'down') => {
+    const state = served()
+    state.peers[0]!.state = peerState
+    assert.equal(pass(state, { lapsed: new Set(peerState === 'down' ? [1] : []) }), [2])
+    return serviceFindings(state).map(one => `${one.health} ${one.code}`)
+  }
+  assert.equal(codesAfter('draining'), ['warn service_starting'])
+  assert.equal(codesAfter('down'), ['error service_down'])
+})
+
 test('a share leaves a drained peer', () => {
   const state = served()
   state.peers[0]!.state = 'draining'

@@ -1,7 +1,7 @@
 // The section `[[schedule]]` of a cluster file: the schedules that select volumes by label or policy.
 import { defaults } from '../../../common/defaults.ts'
 import { ShoalError } from '../../../common/errors.ts'
-import { defaultKeepMin, describeShortening, keepsLess } from '../../../common/retention.ts'
+import { defaultKeepMin, describeScheduleRisk, keepsLess } from '../../../common/retention.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, type Entry, required, type Step } from '../kind.ts'
 
@@ -16,6 +16,7 @@ const fields = {
   at: is.orNone(is.textual(text => text.toLowerCase(), String)),
   time_zone: is.text,
   keep: is.retention,
+  reset: is.flag,
   group: is.flag,
   freeze: is.flag,
   lock_for: is.orNone(is.duration),
@@ -36,6 +37,7 @@ export const namedSchedules = defineKind({
   section: 'schedule',
   fields,
   id: ['name'],
+  fixed: { reset: 'remove the schedule first, or use another name' },
   isRemovedFirst: true,
   read: async api =>
     (await api.call('named_schedule.list')).map(one => {
@@ -45,7 +47,7 @@ export const namedSchedules = defineKind({
         policy,
         at,
         time_zone,
-        keep,
+        ...(one.reset ? { reset: true } : { keep }),
         group,
         freeze,
         target,
@@ -61,8 +63,9 @@ export const namedSchedules = defineKind({
         decrypt: one.decrypt,
       }
     }),
-  // A schedule without a list of volumes has no such key.
-  adjust: ({ volumes }, current) => ({
+  // A schedule without a list of volumes has no such key, and one of copies has no key `reset`.
+  adjust: ({ volumes, reset }, current) => ({
+    reset: current.reset ? reset : reset || undefined,
     volumes: current.volumes ? volumes : (volumes ?? undefined),
   }),
   references: ({ policy, target, project, volumes }) => [
@@ -79,7 +82,7 @@ export const namedSchedules = defineKind({
   change: async (current, changes, context) => {
     const next = { ...current, ...changes }
     const hasLowerMin = (next.keep_min ?? defaultKeepMin) < (current.keep_min ?? defaultKeepMin)
-    const isShorter = hasLowerMin || keepsLess(current.keep!, next.keep!)
+    const isShorter = hasLowerMin || keepsLess(current.keep ?? [], next.keep ?? [])
     const step = await setSchedule(next, context)
     return isShorter ? { ...step, risk: `shorten the retention of schedule ${current.name}` } : step
   },
@@ -111,16 +114,17 @@ async function setSchedule(wanted: Entry<typeof fields, 'name'>, { api }: Contex
     ...(wanted.all_projects !== undefined && { all_projects: wanted.all_projects }),
     ...(wanted.volumes && { only: wanted.volumes }),
     every_ms: required(wanted.every, 'every'),
-    keep: required(wanted.keep, 'keep'),
+    keep: wanted.reset ? (wanted.keep ?? []) : required(wanted.keep, 'keep'),
+    ...(wanted.reset && { reset: true }),
     lock_ms: wanted.lock_for ?? null,
     full_every_ms: wanted.full_every ?? null,
   }
   const send = (dry_run: boolean) => api.call('named_schedule.set', { body: { ...body, dry_run } })
-  const { shortens } = await send(true).catch(thrown => {
+  const plan = await send(true).catch(thrown => {
     // An earlier step may create the target or remove the obstacle, and a viewer may plan.
     const isUndecided = thrown instanceof ShoalError && undecidedCodes.includes(thrown.code)
-    if (isUndecided) return { shortens: [] }
+    if (isUndecided) return null
     throw thrown
   })
-  return { risk: describeShortening(shortens), run: () => send(false) }
+  return { risk: plan ? describeScheduleRisk(plan) : undefined, run: () => send(false) }
 }

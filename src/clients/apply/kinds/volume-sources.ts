@@ -3,10 +3,11 @@
 
 import type { Api } from '../../../api/client.ts'
 import type { Reply } from '../../../api/contract.ts'
-import { sleep } from '../../../common/clock.ts'
+import { sleep, systemClock } from '../../../common/clock.ts'
 import { refuseSmaller } from '../../../common/clone-size.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { checksumLabel, type Labels, originLabel } from '../../../common/labels.ts'
+import { parseSnapshotTime } from '../../../common/past-time.ts'
 import { urlOrigin } from '../../../common/url-origin.ts'
 import * as is from '../fields.ts'
 import type { Context, Values } from '../kind.ts'
@@ -16,13 +17,19 @@ const pollMs = 500
 /** The keys. Those after `import` mean what the flags of `shoal volume import` do. */
 export const sourceFields = {
   from: is.writeOnly(is.text),
+  at: is.writeOnly(is.text),
   import: is.writeOnly(is.text),
   checksum: is.writeOnly(is.text),
   format: is.writeOnly(is.text),
   snapshot: is.writeOnly(is.name('snapshot')),
 }
 
-type Source = Values<typeof sourceFields> & { name: string; size?: number; block_size?: number }
+type Source = Values<typeof sourceFields> & {
+  name: string
+  size?: number
+  block_size?: number
+  keep?: number | null
+}
 
 /** The snapshots that the entries before the present one will create, for each plan. */
 const plannedSnapshots = new WeakMap<Context, Set<string>>()
@@ -33,11 +40,13 @@ const plannedSnapshots = new WeakMap<Context, Set<string>>()
  *   that name exists when the clone is made.
  */
 export async function checkSource(wanted: Source, context: Context): Promise<string | undefined> {
-  const { name, from, import: url, checksum, format, snapshot } = wanted
+  const { name, from, at, import: url, checksum, format, snapshot } = wanted
   const planned = plannedSnapshots.get(context) ?? new Set()
   plannedSnapshots.set(context, planned)
   if (url === undefined && (checksum ?? format ?? snapshot) !== undefined)
     throw is.expected('"import" with "checksum", "format" and "snapshot"')
+  if (from === undefined && (at ?? wanted.keep ?? undefined) !== undefined)
+    throw is.expected('"from" with "at" and "keep"')
   if (url !== undefined) {
     if (from !== undefined) throw is.expected('only one of "from" and "import"')
     if (!/^https?:\/\//.test(url) || !URL.canParse(url)) throw is.expected('a URL in "import"')
@@ -46,8 +55,13 @@ export async function checkSource(wanted: Source, context: Context): Promise<str
     return `${name} is imported from ${origin}${pathname}`
   }
   if (from === undefined) return undefined
-  if (!from.includes('@')) throw is.expected('VOLUME@SNAPSHOT in "from"')
+  if (from.includes('@') === (at !== undefined))
+    throw is.expected('VOLUME@SNAPSHOT in "from", or a volume together with "at"')
   if (wanted.block_size !== undefined) throw is.expected('no "block_size" for a clone')
+  if (at !== undefined) {
+    parseSnapshotTime(at, systemClock.nowMs())
+    return `${name} is a clone of a snapshot of ${from}`
+  }
   const input = { params: { name: from }, query: { usage: false } }
   if (!planned.has(from)) {
     const { size } = await context.api.call('snapshot.show', input).catch(thrown => {
@@ -83,7 +97,10 @@ export function refuseOtherOrigin(wanted: Source, volume: Reply<'volume.list'>[n
   if (verified !== undefined && (checksum ?? wanted.from) !== undefined) {
     if (checksum !== verified) actual = `was imported from an image with the checksum ${verified}`
   } else if (recorded !== undefined) {
-    if (recorded !== named && wanted.from !== (volume.parent?.snapshot ?? null))
+    const parent = volume.parent?.snapshot
+    const isOfSource =
+      parent !== undefined && [parent, parent.split('@')[0]].some(one => one === wanted.from)
+    if (recorded !== named && !isOfSource)
       actual = recorded.startsWith('url:')
         ? 'was imported from another URL'
         : `is a clone of ${recorded}`

@@ -2,8 +2,10 @@
 
 import type { Api } from '../../../api/client.ts'
 import type { Reply } from '../../../api/contract.ts'
+import { systemClock } from '../../../common/clock.ts'
 import { checkCompressible } from '../../../common/compressible.ts'
 import { defaults } from '../../../common/defaults.ts'
+import { formatInterval } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import {
   checkLabels,
@@ -12,6 +14,7 @@ import {
   type Labels,
   originLabel,
 } from '../../../common/labels.ts'
+import { parseSnapshotTime } from '../../../common/past-time.ts'
 import { describeOversize } from '../../../common/pool-size.ts'
 import type { PlannedVolume } from '../../../common/project-limits.ts'
 import { pickSettings } from '../../../common/settings/table.ts'
@@ -40,6 +43,8 @@ const fields = {
   block_size: is.choice(512, 4096),
   encrypt: is.flag,
   ...sourceFields,
+  // A dump has no `from`, so its volumes are no clones.
+  keep: is.local(is.orNone(is.duration)),
   ...settingFields(volumeSettings),
   labels: { ...labelTable, parse: (raw: unknown) => checkLabels(labelTable.parse(raw, {})) },
 }
@@ -88,6 +93,7 @@ export const volumes = defineKind({
           block_size: one.block_size as 512 | 4096,
           // A conversion within one policy is an encryption.
           encrypt: one.encrypted || (conversion !== null && conversion.from === conversion.to),
+          keep: one.keep_ms ?? null,
           ...settings,
         }
         const isProvisional = isUnfinishedImport(one) || restored.has(name)
@@ -188,6 +194,8 @@ async function risksOf(current: Volume, changes: Volume, context: Context): Prom
   const { name, policy: oldPolicy } = current as Required<Volume>
   const { policy, size } = changes
   const risks = settingRisks(volumeSettings, name, changes)
+  if (changes.keep && changes.keep < (current.keep ?? Infinity))
+    risks.push(`purge ${name} after ${formatInterval(changes.keep)}`)
   const policyOf = (one: string) => context.require('policy', one)
   if (policy !== undefined && isWeaker(policyOf(oldPolicy), policyOf(policy)))
     risks.push(`move ${name} to policy ${policy}, which survives fewer failures`)
@@ -253,9 +261,17 @@ async function create(api: Api, wanted: Volume & { name: string }, signal?: Abor
   const labels = wanted.labels && withAppliedLists({}, wanted.labels)
   const common = { policy, encrypt, labels, ...settings }
   if (from !== undefined)
-    return api.call('volume.clone', {
+    return api.call(wanted.at === undefined ? 'volume.clone' : 'volume.clone_current', {
       params: { name: from },
-      body: { names: [name], size, ...common, labels: { ...labels, ...originLabels(wanted) } },
+      body: {
+        names: [name],
+        size,
+        ...common,
+        labels: { ...labels, ...originLabels(wanted) },
+        at_ms:
+          wanted.at === undefined ? undefined : parseSnapshotTime(wanted.at, systemClock.nowMs()),
+        keep_ms: wanted.keep ?? undefined,
+      },
     })
   if (wanted.import === undefined)
     return api.call('volume.create', { body: { name, size: size!, block_size, ...common } })
@@ -280,6 +296,7 @@ async function update(
   const labels = changes.labels && withAppliedLists(volume.labels, changes.labels)
   const body = {
     ...pickSettings(volumeSettings, changes),
+    ...(changes.keep !== undefined && { keep_ms: changes.keep }),
     ...(labels && { labels: labelChanges(volume.labels, labels) }),
   }
   if (Object.keys(body).length > 0) await api.call('volume.set', { ...byId, body })

@@ -43,7 +43,14 @@ function limitFields(project?: Project): Field[] {
     })),
     { name: 'policies', label: 'Policies', initial: project?.policies?.join(', ') ?? '' },
   ]
-  return fields.map(field => ({ ...field, placeholder: 'no limit', isOptional: true }))
+  const images: Field = {
+    name: 'images',
+    label: 'May clone',
+    initial: project?.images.join(', ') ?? '',
+    hint: 'Snapshots outside the project. A volume stands for all of its snapshots.',
+    isOptional: true,
+  }
+  return [...fields.map(field => ({ ...field, placeholder: 'no limit', isOptional: true })), images]
 }
 
 /** Returns the limits that the operator has changed. Null removes one. */
@@ -51,8 +58,12 @@ function limitsOf(form: Form) {
   const values: ProjectLimitValues = {}
   for (const { field, parse } of projectLimits)
     if (form.isChanged(field)) values[field] = form.optional(field, parse)
-  if (!form.isChanged('policies')) return values
-  return { ...values, policies: form.isSet('policies') ? form.list('policies') : null }
+  const policies = form.isSet('policies') ? form.list('policies') : null
+  return {
+    ...values,
+    ...(form.isChanged('policies') && { policies }),
+    ...(form.isChanged('images') && { images: form.list('images') }),
+  }
 }
 
 /** Returns the command-line flags that make the same changes. */
@@ -61,7 +72,12 @@ function limitFlags(form: Form): string {
     .filter(({ field }) => form.isChanged(field))
     .map(({ field, flag }) => ` --${flag} ${form.isSet(field) ? form.word(field) : 'none'}`)
   const policies = ` --policy ${form.list('policies').join() || 'any'}`
-  return numbers.join('') + (form.isChanged('policies') ? policies : '')
+  const images = ` --image ${form.list('images').join() || 'none'}`
+  return (
+    numbers.join('') +
+    (form.isChanged('policies') ? policies : '') +
+    (form.isChanged('images') ? images : '')
+  )
 }
 
 /** Returns the console's action for `shoal project create`. */

@@ -1,11 +1,14 @@
 // The actions on snapshots and their schedules.
+
 import type { Reply } from '../../../api/contract.ts'
 import { formatInterval, parsePositiveDuration } from '../../../common/duration.ts'
 import { checkName, checkNewVolumeName } from '../../../common/names.ts'
 import { parseRetention } from '../../../common/retention.ts'
 import { Callout } from '../components/ui.tsx'
 import type { Action, Field, Form } from '../data/action.ts'
+import type { ConsoleClient } from '../data/client.ts'
 import { show, showTime, someOf } from '../data/text.ts'
+import { keepField, keepOf } from './branches.tsx'
 import { withTimeOfDay } from './timed-schedules.ts'
 import { exactly, volumesText } from './volumes.tsx'
 
@@ -63,10 +66,15 @@ export function cloneSnapshot(snapshot: Snapshot): Action {
     submitLabel: 'Create',
     role: 'operator',
     description: 'A clone is writable at once, and uses space only for its changes.',
-    fields: [{ name: 'name', label: 'Name of the new volume' }],
-    command: form => `shoal volume clone ${name} ${form.word('name')}`,
+    fields: [{ name: 'name', label: 'Name of the new volume' }, keepField],
+    command: form =>
+      `shoal volume clone ${name} ${form.word('name')}${form.flags({ keep: 'keep_ms' })}`,
     run: async (client, form) => {
-      const body = { names: [form.parse('name', checkNewVolumeName)], policy: null }
+      const body = {
+        names: [form.parse('name', checkNewVolumeName)],
+        policy: null,
+        keep_ms: keepOf(form),
+      }
       await client.call('volume.clone', { ...exactly(snapshot), body })
       return `Created volume ${body.names[0]} from ${name}`
     },
@@ -74,21 +82,83 @@ export function cloneSnapshot(snapshot: Snapshot): Action {
 }
 
 /** Returns the console's action for `shoal snapshot rollback`. */
-export function rollBack(snapshot: Snapshot): Action {
-  const { name, volume, created_at } = snapshot
-  const request = (dry_run: boolean) => ({ ...exactly(snapshot), body: { undo: true, dry_run } })
+export function rollBack({ id, name, volume, created_at }: Snapshot): Action {
+  const roll = (client: ConsoleClient, snapshots: string[], dry_run: boolean) =>
+    client.call('snapshot.rollback_group', { ifId: id, body: { snapshots, undo: true, dry_run } })
+  /** The snapshots that the last preview has shown. */
+  let shown = [name]
   return {
     label: 'Roll back',
     title: `Roll back to ${name}`,
     role: 'operator',
     isDestructive: true,
-    description: `This replaces the current data of ${volume} with that of ${showTime(created_at)}. The current data is kept as a new snapshot.`,
-    preview: client => client.call('snapshot.rollback', request(true)),
+    description: `This replaces the current data of ${volume} with that of ${showTime(created_at)}. The current data is kept as a snapshot for 7 days.`,
+    fields: [
+      { name: 'group', label: 'Include the volumes that were captured with it', type: 'checkbox' },
+    ],
+    preview: async (client, form) => {
+      const { others } = await roll(client, [name], true)
+      shown = form.isSet('group') ? [name, ...others] : [name]
+      if (others.length === 0) return null
+      if (form.isSet('group')) await roll(client, shown, true)
+      const effect = form.isSet('group')
+        ? 'Those volumes are rolled back too'
+        : 'Those volumes are not rolled back, and may then no longer match it'
+      return (
+        <Callout tone="warn">
+          It was taken together with {someOf(others)}. {effect}.
+        </Callout>
+      )
+    },
     confirm: () => volume,
-    command: () => `shoal snapshot rollback ${name}`,
+    command: form => `shoal snapshot rollback ${name}${form.flags({ group: 'group' })}`,
     run: async client => {
-      await client.call('snapshot.rollback', request(false))
+      await roll(client, shown, false)
       return `Rolled ${volume} back to ${name}`
+    },
+  }
+}
+
+/** Returns the console's action for `shoal snapshot set`. */
+export function editSnapshot({ id, name }: Snapshot): Action {
+  return {
+    label: 'Keep',
+    title: `Change how long ${name} is kept`,
+    submitLabel: 'Save',
+    role: 'operator',
+    description: 'Both times count from now. An empty field changes nothing.',
+    fields: [
+      { name: 'keep_ms', label: 'Delete after', placeholder: '7d, or none', isOptional: true },
+      lockField,
+    ],
+    command: form =>
+      `shoal snapshot set ${name}${form.flags({ keep: 'keep_ms', 'lock-for': 'lock_ms' })}`,
+    run: async (client, form) => {
+      const body = {
+        snapshots: [name],
+        keep_ms: form.text('keep_ms') === 'none' ? null : keepOf(form),
+        lock_ms: form.optional('lock_ms', parsePositiveDuration) ?? undefined,
+      }
+      await client.call('snapshot.set', { ifId: id, body })
+      return `Changed snapshot ${name}`
+    },
+  }
+}
+
+/** Returns the console's action for `shoal snapshot set --name`. */
+export function renameSnapshot(snapshot: Snapshot): Action {
+  const { name } = snapshot
+  return {
+    label: 'Rename',
+    title: `Rename ${name}`,
+    role: 'operator',
+    description: 'If a schedule has taken the snapshot, it no longer deletes it.',
+    fields: [{ name: 'name', label: 'New name', initial: name.split('@')[1]! }],
+    command: form => `shoal snapshot set ${name} --name ${form.word('name')}`,
+    run: async (client, form) => {
+      const body = { name: form.parse('name', text => checkName('snapshot', text)) }
+      const renamed = await client.call('snapshot.rename', { ...exactly(snapshot), body })
+      return `Renamed ${name} to ${renamed.name}`
     },
   }
 }

@@ -4,6 +4,7 @@ import type { Reply } from '../../../api/contract.ts'
 import { formatInterval } from '../../../common/duration.ts'
 import { formatLimits } from '../../../common/io-limits.ts'
 import { explainDelay } from '../../../common/text/delay.ts'
+import * as branches from '../actions/branches.tsx'
 import { ActionButtons } from '../actions/dialog.tsx'
 import { createTarget } from '../actions/iscsi.ts'
 import { createNvmeExport } from '../actions/nvme.ts'
@@ -141,6 +142,7 @@ function Properties({ volume }: { volume: Volume }) {
       : volume.policy,
     Redundancy: volume.redundancy,
     'Clone of': parent?.snapshot ?? false,
+    Expires: volume.expires_at ? showTime(volume.expires_at) : false,
     'Block size': show.size(volume.block_size),
     Shared: volume.shared ? 'Yes' : 'No',
     Compressed: volume.compressed ? 'Yes' : 'No',
@@ -161,6 +163,9 @@ function Properties({ volume }: { volume: Volume }) {
     volumes.toggleSharing(volume),
     volumes.protectVolumes([volume], !volume.protected),
     volumes.scrubVolumes([name]),
+    branches.cloneVolume(volume),
+    parent && branches.resetClones([name]),
+    Boolean(parent ?? volume.expires_at) && branches.changeExpiry(volume),
     parent && !parent.flattening && volumes.flattenVolume(volume),
   ]
   return (
@@ -323,6 +328,8 @@ const snapshotColumns: Column<Snapshot>[] = [
         actions={[
           snapshots.cloneSnapshot(row),
           snapshots.rollBack(row),
+          snapshots.editSnapshot(row),
+          snapshots.renameSnapshot(row),
           snapshots.deleteSnapshot(row),
         ]}
       />
@@ -366,7 +373,7 @@ export function Snapshots({ volume }: { volume: Volume }) {
  * so it cannot be removed there.
  */
 type Schedule = Volume['schedules'][number] &
-  Partial<Pick<Reply<'named_schedule.show'>, 'name' | 'only' | 'at' | 'time_zone'>>
+  Partial<Pick<Reply<'named_schedule.show'>, 'name' | 'only' | 'at' | 'time_zone' | 'reset'>>
 
 const scheduleColumns: Column<Schedule>[] = [
   {
@@ -381,7 +388,7 @@ const scheduleColumns: Column<Schedule>[] = [
   },
   {
     header: 'Keeps',
-    cell: row => showTiers(row.keep),
+    cell: row => (row.reset ? 'Nothing: it resets the clone' : showTiers(row.keep)),
   },
   { header: 'Locks for', cell: row => orDash(row.lock_ms, formatInterval) },
   {
@@ -400,8 +407,9 @@ const scheduleColumns: Column<Schedule>[] = [
   },
 ]
 
-function Schedules({ volume: { name, schedules } }: { volume: Volume }) {
-  const add = <ActionButtons subject={`to ${name}`} actions={[snapshots.addSchedule(name)]} />
+function Schedules({ volume: { name, parent, schedules } }: { volume: Volume }) {
+  const actions = [snapshots.addSchedule(name), parent && branches.scheduleResets(name)]
+  const add = <ActionButtons subject={`to ${name}`} actions={actions} />
   const named = useQuery('named_schedule.list', {}, slowRefreshMs).data ?? []
   const selecting = named.filter(one => one.target === null && one.volumes.includes(name))
   const rows: Schedule[] = [...schedules, ...selecting.map(one => ({ ...one, volume: name }))]

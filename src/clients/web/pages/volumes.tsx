@@ -1,7 +1,9 @@
 // The list of volumes and the recycle bin. The daemon filters, sorts and pages both, so their cost does
 // not grow with the number of volumes.
+
 import { useState } from 'preact/hooks'
 import type { Contract, Reply } from '../../../api/contract.ts'
+import { resetClones } from '../actions/branches.tsx'
 import { ActionButtons } from '../actions/dialog.tsx'
 import { takeSnapshots } from '../actions/snapshots.tsx'
 import {
@@ -114,6 +116,7 @@ export function VolumesPage() {
           takeSnapshots(names),
           scrubVolumes(names),
           protectVolumes(rows, true),
+          resetClones(names),
           deleteVolumes(rows),
         ]}
       />

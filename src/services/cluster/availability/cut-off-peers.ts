@@ -13,6 +13,7 @@ import {
   usesPolicy,
   type VolumeRecord,
 } from '../../../data/state.ts'
+import { isDisposable } from '../../../state/documents/disposable.ts'
 
 const namesShownMax = 3
 
@@ -52,7 +53,7 @@ export function cutOffVolumes(state: ClusterState): Set<number> {
   return new Set(cutOffPeers(state).flatMap(one => one.volumes.map(volume => volume.id)))
 }
 
-/** Returns one `peer_cut_off` error for each cut-off peer. */
+/** Returns one `peer_cut_off` error for each cut-off peer, or a warning if its volumes are disposable. */
 export function cutOffFindings(state: ClusterState): Finding[] {
   return cutOffPeers(state).map(({ peer, from, volumes }) => {
     const name = peerName(state, peer)
@@ -63,7 +64,7 @@ export function cutOffFindings(state: ClusterState): Finding[] {
     const contrast = state.peers.length > 2 && !isPartition ? ', although other peers can' : ''
     const repair = `repair the network between ${name} and ${others}`
     return {
-      health: 'error',
+      health: volumes.every(one => isDisposable(state, one)) ? 'warn' : 'error',
       code: 'peer_cut_off',
       message: `${name} cannot reach ${others}${contrast}: writes to ${named.join(', ')}${more} are blocked`,
       next: `${repair}; ${alternative(state, peer, isPartition)}`,

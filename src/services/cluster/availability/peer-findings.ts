@@ -10,6 +10,7 @@ import {
   type PeerRecord,
   type VolumeRecord,
 } from '../../../data/state.ts'
+import { isDisposable } from '../../../state/documents/disposable.ts'
 import { serviceOf } from '../../../state/exports/services.ts'
 import { workloadOf } from '../../../state/exports/workloads.ts'
 import { countReplicas } from '../../../state/holdings.ts'
@@ -110,7 +111,7 @@ function namesOf(volumes: readonly VolumeRecord[]): string {
 export function strandedFindings(state: ClusterState, view: HealthContext): Finding[] {
   const { nowMs, isRunning } = view
   const unserved = volumesOnDownPeers(withDeadDrainers(state, view)).filter(
-    ({ id }) => !serviceOf(state, id) && !workloadOf(state, id),
+    one => !serviceOf(state, one.id) && !workloadOf(state, one.id) && !isDisposable(state, one),
   )
   return state.peers.flatMap((peer): Finding[] => {
     const { id, name } = peer

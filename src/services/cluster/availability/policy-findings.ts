@@ -11,6 +11,7 @@ import {
   type PolicyRecord,
   width,
 } from '../../../data/state.ts'
+import { disposablePolicies } from '../../../state/documents/disposable.ts'
 import { activeCounts } from '../../../state/volume-subsets.ts'
 import { blockingPeers } from '../blocked-io.ts'
 import { makeRoomAdvice } from '../capacity/health.ts'
@@ -21,7 +22,7 @@ import { isUnusedAndGrowing } from '../policies/min-in-sync.ts'
 import { shrinkAdvice } from '../policies/redundancy-findings.ts'
 import { resumeRebuildAdvice } from '../tasks/health.ts'
 import { rebuildId } from '../tasks/movement.ts'
-import { type Availability, availabilityOf, volumesText } from '../views.ts'
+import { type Availability, availabilityOf, policyState, volumesText } from '../views.ts'
 import { lostWritesFinding } from './lost-writes.ts'
 import { checkOwnNetwork } from './offline-advice.ts'
 import { recoveringFinding } from './shard-findings.ts'
@@ -32,8 +33,10 @@ export function policyFindings(view: HealthContext): Finding[] {
   const { state, presenceOf, movement } = view
   const away = downDisks(state)
   const lacksSpace = movement.some(task => task.id === rebuildId && task.state === 'no_space')
+  const disposable = disposablePolicies(state)
   return state.policies.flatMap(policy => {
     const unverified = unverifiedFinding(view, policy)
+    if (disposable.has(policy.id)) return disposableFindings(view, policy, unverified !== null)
     if (unverified) return [unverified]
     const availability = availabilityOf(policy, away)
     const advice = () => adviceFor(view, policy, lacksSpace)
@@ -58,6 +61,25 @@ export function policyFindings(view: HealthContext): Finding[] {
     if (availability.state === 'empty') return [emptyFinding(state, policy)]
     return []
   })
+}
+
+/** Returns a notice if the volumes of a disposable policy cannot be used. A lost replica needs none. */
+function disposableFindings(
+  view: HealthContext,
+  policy: PolicyRecord,
+  isUnverified: boolean,
+): Finding[] {
+  const { state } = view
+  const isBlocked = isUnverified || ['blocked', 'empty'].includes(policyState(state, policy))
+  if (!isBlocked || !activeCounts(state).has(policy.id)) return []
+  return [
+    {
+      health: 'ok',
+      code: 'disposable_blocked',
+      message: `${volumesText(state, policy)}: I/O is blocked, because too few ${memberNoun(policy)}s of this disposable policy are available`,
+      next: `${adviceFor(view, policy, false)}; or give their data up, and then reset the clones: shoal policy recover ${policy.name}`,
+    },
+  ]
 }
 
 function blockedFinding(

@@ -18,6 +18,7 @@ const consequences: ReadonlySet<string> = new Set([
   'peer_down',
   'peer_silent',
   'service_degraded',
+  'service_starting',
   'zone_down',
 ])
 

@@ -13,6 +13,7 @@ import {
   type PolicyRecord,
   width,
 } from '../../../data/state.ts'
+import { disposablePolicies } from '../../../state/documents/disposable.ts'
 import { isPair, storageOf } from '../../../state/documents/tie-break.ts'
 import { serviceTitle } from '../../../state/exports/services.ts'
 import { type Abilities, tieBreakerHost, tieBreakerService } from '../abilities.ts'
@@ -32,8 +33,10 @@ export function marginFindings(
   abilities: Abilities,
 ): Finding[] {
   if (losses.length === 0) return []
+  const disposable = disposablePolicies(state)
   const complete = state.policies.filter(
-    policy => width(policy) > 1 && policyState(state, policy) === 'ok',
+    policy =>
+      !disposable.has(policy.id) && width(policy) > 1 && policyState(state, policy) === 'ok',
   )
   return [
     ...lostMarginFindings(state, losses, abilities),

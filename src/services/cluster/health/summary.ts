@@ -1,6 +1,7 @@
 // Words the answer with which the status begins: whether the volumes work, whether data is at risk, what
 // has happened, and one next step (docs/internals/health.md). The CLI, the
 // console and the alerts show the same sentences.
+
 import type { Static } from 'typebox'
 import { type Impact, impacts } from '../../../common/health-codes.ts'
 import { briefOf, incidentsOf, worstFirst } from '../../../common/incidents.ts'
@@ -8,6 +9,7 @@ import { countUsable } from '../../../common/shards.ts'
 import { describeRisks, describeSurvived, type Survival } from '../../../common/survival.ts'
 import { downDisks } from '../../../data/presence.ts'
 import { type ClusterState, memberNoun, type PolicyRecord, width } from '../../../data/state.ts'
+import { disposablePolicies } from '../../../state/documents/disposable.ts'
 import { activeCounts } from '../../../state/volume-subsets.ts'
 import { volumesOnDownPeers } from '../availability/peer-findings.ts'
 import { availabilityOf } from '../views.ts'
@@ -67,9 +69,10 @@ function describeUnserved(state: ClusterState, { volumes }: Facts, unserved: num
   return `${some} attached on a peer that is down; ${others} working${left}.`
 }
 
-/** Returns the policies that have volumes. */
+/** Returns the policies that have volumes, except for the disposable ones. */
 function usedPolicies(state: ClusterState): PolicyRecord[] {
-  return state.policies.filter(policy => activeCounts(state).has(policy.id))
+  const disposable = disposablePolicies(state)
+  return state.policies.filter(({ id }) => activeCounts(state).has(id) && !disposable.has(id))
 }
 
 /** Returns a phrase such as "on 2 of 3 replicas", if it is the same for all degraded policies. */

@@ -19,6 +19,7 @@ import {
   type PgRecord,
   type PolicyRecord,
 } from '../../../data/state.ts'
+import { disposablePolicies } from '../../../state/documents/disposable.ts'
 import { isPair, storageOf } from '../../../state/documents/tie-break.ts'
 import { activeCounts } from '../../../state/volume-subsets.ts'
 import { Abilities } from '../abilities.ts'
@@ -145,7 +146,7 @@ function pairsOf<T>(items: readonly T[]): [T, T][] {
 
 /**
  * Evaluates which policies would survive the loss of some disks, from the usable replicas and
- * shards on each disk. Policies without volumes count only if no policy has any.
+ * shards on each disk. Policies without volumes count only if no policy has any, and disposable ones never.
  */
 class Replicas {
   /** The IDs of the disks that are serving. */
@@ -158,10 +159,12 @@ class Replicas {
     const away = new Set([...absentDisks(state, seen), ...closedDisks(state, seen)])
     this.disks = state.disks.filter(one => peers.has(one.peer) && !away.has(one.id)).map(d => d.id)
     for (const disk of this.disks) this.#groupsOn.set(disk, [])
-    const used = state.policies.filter(
+    const disposable = disposablePolicies(state)
+    const lasting = state.policies.filter(({ id }) => !disposable.has(id))
+    const used = lasting.filter(
       ({ id }) => activeCounts(state).has(id) || volumesOf(state, id).length > 0,
     )
-    for (const policy of used.length > 0 ? used : state.policies)
+    for (const policy of used.length > 0 ? used : lasting)
       for (const pg of policy.pgs) this.#add(policy, pg)
   }
 

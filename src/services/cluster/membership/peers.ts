@@ -31,6 +31,7 @@ import {
   okToRestart,
   okToStop,
   type StopCheck,
+  stopAdvice,
 } from './stop-check.ts'
 import { canVote } from './voters.ts'
 
@@ -204,7 +205,7 @@ export class Peers {
     if (ok) return
     throw new ShoalError('refused', `it is not safe to stop ${peer.name}`, {
       why: reasons.join('; '),
-      next: `wait until shoal status is healthy and no other peer is in maintenance, or accept it: shoal peer maintenance ${peer.name} on --force`,
+      next: `${stopAdvice(state, peer)}; or accept it: shoal peer maintenance ${peer.name} on --force`,
       data: { reasons },
     })
   }

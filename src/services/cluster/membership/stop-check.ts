@@ -10,9 +10,12 @@ import {
   isInMaintenance,
   memberNoun,
   type PeerRecord,
+  type PolicyRecord,
   peerName,
   pgsOf,
+  width,
 } from '../../../data/state.ts'
+import { disposablePolicies, isDisposable } from '../../../state/documents/disposable.ts'
 import { fragileClients } from '../../../state/documents/flagged-clients.ts'
 import { workloadsOf } from '../../../state/exports/workloads.ts'
 import { describeLoss } from '../../../state/holdings.ts'
@@ -90,6 +93,23 @@ export function okToMaintain(
 }
 
 /**
+ * Returns what would let `peer` stop after `okToMaintain` has refused that. Waiting does not help a policy
+ * that needs the peer even if all of its replicas are in sync.
+ */
+export function stopAdvice(state: ClusterState, peer: PeerRecord): string {
+  const disks = new Set(state.disks.filter(disk => disk.peer === peer.id).map(disk => disk.id))
+  const disposable = disposablePolicies(state)
+  const needsPeer = (policy: PolicyRecord) =>
+    policy.pgs.some(pg => {
+      const here = pg.members.filter(disk => disks.has(disk)).length
+      return pg.members.length === width(policy) && here > width(policy) - policy.min_in_sync
+    })
+  const dependent = state.policies.find(one => !disposable.has(one.id) && needsPeer(one))
+  if (!dependent) return 'wait until shoal status is healthy and no other peer is in maintenance'
+  return `policy ${dependent.name} never survives the stop of ${peer.name}, so give it more replicas; if its volumes can be made again: shoal policy set ${dependent.name} --disposable`
+}
+
+/**
  * Runs `check` of `peer` as if the other peers that are in maintenance at the cluster time `nowMs` were
  * down, because they may stop at any moment. A refusal names them first.
  */
@@ -141,7 +161,9 @@ function replicaReasons(
 ): string[] {
   const disks = new Set(state.disks.filter(disk => disk.peer === peer.id).map(disk => disk.id))
   const remains = (disk: number) => available.has(disk) && !disks.has(disk)
+  const disposable = disposablePolicies(state)
   return state.policies.flatMap(policy => {
+    if (disposable.has(policy.id)) return []
     const here = pgsOf(state, policy.id).filter(pg => pg.in_sync.some(disk => disks.has(disk)))
     const left = here.map(pg => countUsable(pg, remains))
     const lost = left.filter(count => count < dataShards(policy)).length
@@ -193,7 +215,9 @@ function workloadReasons(state: ClusterState, peer: PeerRecord): string[] {
 function headReasons(state: ClusterState, peer: PeerRecord): string[] {
   const redundant = state.iscsi.targets.filter(one => one.gateways.length > 1)
   const withOtherPaths = new Set(redundant.map(one => one.volume))
-  const held = attachedOn(state, peer.id).filter(volume => !withOtherPaths.has(volume.id))
+  const held = attachedOn(state, peer.id).filter(
+    volume => !withOtherPaths.has(volume.id) && !isDisposable(state, volume),
+  )
   if (held.length === 0) return []
   const names = held.slice(0, 5).map(volume => volume.name)
   const more = held.length > names.length ? ` and ${held.length - names.length} more` : ''

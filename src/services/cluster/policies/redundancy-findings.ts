@@ -1,14 +1,18 @@
 // Reports data that has no redundancy by design.
+
 import { groupByDrive } from '../../../common/drive-labels.ts'
 import type { Finding } from '../../../common/finding.ts'
 import { partsOf } from '../../../common/media.ts'
 import { type ClusterState, erasureCodeOf, type PolicyRecord, width } from '../../../data/state.ts'
+import { disposablePolicies } from '../../../state/documents/disposable.ts'
 import { classRuleOf } from '../../../state/documents/policy-classes.ts'
 import { volumesOf, volumesText } from '../views.ts'
 
-/** Returns a notice for each policy whose volumes have a single replica. */
+/** Returns a notice for each policy whose volumes have a single replica, unless they are disposable. */
 export function singleReplicaFindings(state: ClusterState): Finding[] {
+  const disposable = disposablePolicies(state)
   return state.policies
+    .filter(policy => !disposable.has(policy.id))
     .filter(policy => width(policy) === 1 && volumesOf(state, policy.id).length > 0)
     .map(policy => ({
       health: 'ok',

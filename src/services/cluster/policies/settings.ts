@@ -1,7 +1,10 @@
 // Where the cluster state keeps the settings of a policy (src/common/settings/policy.ts).
+
 import { type PolicySettings, policySettings } from '../../../common/settings/policy.ts'
 import type { Command } from '../../../data/command.ts'
+import { requireLevel } from '../../../data/level.ts'
 import type { ClusterState, PolicyRecord } from '../../../data/state.ts'
+import { disposableMarks, isMarkedDisposable } from '../../../state/documents/disposable.ts'
 import { SettingStore } from '../../../state/setting-store.ts'
 import { policySpaceLimits } from '../capacity/space-limits.ts'
 
@@ -27,6 +30,13 @@ export const policyStore = new SettingStore<PolicyRecord, typeof policySettings>
   overcommit_max: {
     read: ({ id }, state) => policySpaceLimits.get(state, `${id}`)?.overcommit_max ?? null,
     write: writeSpaceLimits,
+  },
+  disposable: {
+    read: ({ id }, state) => isMarkedDisposable(state, id),
+    write: (id, { disposable }, state) => {
+      if (disposable) requireLevel(state, 6, 'a disposable policy')
+      return disposableMarks.patch(state, `${id}`, { disposable: disposable || null })
+    },
   },
 })
 

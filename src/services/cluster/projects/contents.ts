@@ -1,5 +1,6 @@
 // Lists everything that belongs to a project, as a pure function of the cluster state. `shoal project show`
 // prints it, and the removal of a project works through it.
+
 import type { Static } from 'typebox'
 import {
   type ClusterState,
@@ -18,6 +19,7 @@ import {
   volumesOf,
 } from '../../../state/exports/services.ts'
 import { namedSchedules } from '../../../state/schedules/records.ts'
+import { resetSchedules } from '../../../state/schedules/resets.ts'
 import { volumesOfProject } from './records.ts'
 import type { ContentsSchema } from './schemas.ts'
 
@@ -72,7 +74,11 @@ export function contentsOf(
       .map(one => serviceName(state, one))
       .sort(),
     mirrors: names(state.sites.mirrors.filter(one => one.volumes.some(id => ids.has(id)))),
-    schedules: names(namedSchedules(state).filter(one => one.project === project.name)),
+    schedules: names(
+      [...namedSchedules(state), ...resetSchedules.all(state).values()].filter(
+        one => one.project === project.name,
+      ),
+    ),
     tokens: names(state.api_tokens.filter(one => isOwn(one.scope?.prefix))),
     hosts: names(state.iscsi.hosts.filter(one => isOwn(one.name))),
     clients: names(state.peers.filter(one => hasGrant(one, project))),

@@ -3,6 +3,7 @@
 
 import { formatInterval } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
+import { undoLabel } from '../../../common/labels.ts'
 import { formatSize } from '../../../common/units.ts'
 import type { Command, CommandOf } from '../../../data/command.ts'
 import {
@@ -31,6 +32,9 @@ import {
   volumesOfProject,
 } from './records.ts'
 import { refuseIfRemoving } from './removals.ts'
+
+/** The number of snapshots by which the undo snapshots of rollbacks may exceed the limit of a project. */
+const undoAllowance = 64
 
 /** What a command would add to a project, for one volume name. */
 interface Demand extends Partial<ProjectCounts> {
@@ -65,6 +69,12 @@ const rules: { [T in Command['type']]?: Rule<T> } = {
       const size_bytes = options?.size_bytes ?? origin?.size_bytes ?? 0
       return names.map(name => newVolume({ name, size_bytes, policy: policy ?? source.policy }))
     }),
+  reset_clones: ({ clones }, state) =>
+    clones.flatMap(([id, snapshot]) => {
+      const [source] = withId(state, volumeWithId(state, id)?.parent?.volume ?? 0)
+      const parent = source?.tree.snapshots.find(one => one.id === snapshot)
+      return growth(state, id, parent?.size_bytes ?? 0)
+    }),
   // Every reservation begins with a plan, whichever command needs it (src/data/reservations.ts).
   plan_reservation: ({ volume, need }, state) =>
     withId(state, volume).map(one => {
@@ -76,9 +86,14 @@ const rules: { [T in Command['type']]?: Rule<T> } = {
   convert_volume: ({ volume, policy }, state) =>
     withId(state, volume).map(({ name }) => ({ name, policy })),
   begin_snapshots: ({ snapshots, lock_ms: lockMs }, state) =>
-    snapshots
-      .flatMap(one => withId(state, one.volume))
-      .map(({ name }) => ({ name, snapshots: 1, lockMs })),
+    snapshots.flatMap(({ volume, labels = {} }) =>
+      withId(state, volume).map(({ name }) => {
+        const isFree = undoLabel in labels && hasRoomForUndo(state, name)
+        return { name, snapshots: isFree ? 0 : 1, lockMs }
+      }),
+    ),
+  lock_snapshot: ({ volume, lock_ms: lockMs }, state) =>
+    withId(state, volume).map(({ name }) => ({ name, lockMs })),
   batch: ({ commands }, state) => {
     const isExempt = (one: Command) =>
       one.type === 'begin_snapshots' && commands.some(writesBackupTask)
@@ -91,6 +106,19 @@ const rules: { [T in Command['type']]?: Rule<T> } = {
       .flatMap(({ name }) => plans.map(one => ({ name, reserved: one.size_bytes })))
     return [...demands, ...completions]
   },
+}
+
+/**
+ * A project at its limit of snapshots can still roll back. The bound keeps it from taking snapshots
+ * that way.
+ */
+function hasRoomForUndo(state: ClusterState, name: string): boolean {
+  const project = projectLookup(state)(name)
+  if (!project) return true
+  const { snapshots } = countInProject(project, volumesOfProject(state, project))
+  return (
+    snapshots < (project.snapshots_max ?? Infinity) + undoAllowance && !isOutOfSpace(state, project)
+  )
 }
 
 function demandsOf(command: Command, state: ClusterState): Demand[] {

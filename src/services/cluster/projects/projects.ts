@@ -1,9 +1,10 @@
 import { ShoalError } from '../../../common/errors.ts'
-import { checkName } from '../../../common/names.ts'
+import { checkName, isSnapshotName } from '../../../common/names.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { DocumentWrite } from '../../../data/command.ts'
 import { Collection } from '../../../data/documents.ts'
-import { type ClusterState, policyName, snapshotsOf } from '../../../data/state.ts'
+import { requireLevel } from '../../../data/level.ts'
+import { type ClusterState, isActive, policyName, snapshotsOf } from '../../../data/state.ts'
 import type { Write } from '../../../data/transaction.ts'
 import { backupUsages } from '../../../state/documents/backup-records.ts'
 import { type ProjectIo, projectIo, unlimitedIo } from '../../../state/documents/project-io.ts'
@@ -16,7 +17,7 @@ import {
   projectKey,
   projects,
 } from '../../../state/documents/projects.ts'
-import { findPolicy, findSnapshot, findVolume } from '../../../state/lookups.ts'
+import { findPolicy, findSnapshot, findVolume, volumeWithId } from '../../../state/lookups.ts'
 import { contentsOf, type ProjectContents } from './contents.ts'
 import { admitSuccessor, type GroupsOf, recordLeftovers } from './leftovers.ts'
 import { checkProjects } from './limits.ts'
@@ -194,7 +195,7 @@ function viewOf(state: ClusterState, project: Project): ProjectView {
   const isKnown = account.unwritten > 0 || projectSpaces.get(state, project.name) !== undefined
   const space = isKnown ? account : null
   const allowed = state.policies.filter(one => project.policies?.includes(one.id))
-  const { id: _, ...fields } = project
+  const { id: _, sources: __, ...fields } = project
   return {
     ...fields,
     ...unlimitedIo,
@@ -268,7 +269,15 @@ function withIds(
     result.policies = policies && sorted(policies.map(name => findPolicy(state, name).id))
   if (default_policy !== undefined)
     result.default_policy = default_policy === null ? null : findPolicy(state, default_policy).id
-  if (images) result.images = sorted(images.map(name => findSnapshot(state, name).snapshot.id))
+  if (images) {
+    const volumes = images.filter(name => !isSnapshotName(name))
+    if (volumes.length > 0) requireLevel(state, 6, 'granting a volume')
+    result.images = sorted(
+      images.filter(isSnapshotName).map(name => findSnapshot(state, name).snapshot.id),
+    )
+    result.sources =
+      volumes.length > 0 ? sorted(volumes.map(name => findVolume(state, name).id)) : undefined
+  }
   if (targets) result.targets = [...new Set(targets)].sort()
   const unknown = targets?.find(name => !state.sites.targets.some(one => one.name === name))
   if (unknown === undefined) return result
@@ -277,15 +286,16 @@ function withIds(
   })
 }
 
-/** Returns the names of the snapshots that are shared with a project, and still exist. */
-function imagesOf({ images = [] }: Project, state: ClusterState): string[] {
-  if (images.length === 0) return []
+/** Returns the names of the snapshots and volumes that are shared with a project, and still exist. */
+function imagesOf({ images = [], sources = [] }: Project, state: ClusterState): string[] {
+  if (images.length + sources.length === 0) return []
+  const volumes = sources.flatMap(id => volumeWithId(state, id) ?? []).filter(isActive)
   const names = state.volumes.flatMap(volume =>
     snapshotsOf(volume).flatMap(one =>
       images.includes(one.id) ? `${volume.name}@${one.name}` : [],
     ),
   )
-  return names.sort()
+  return [...volumes.map(one => one.name), ...names].sort()
 }
 
 function refuseCollision(state: ClusterState, { name, prefix }: Pick<Project, 'name' | 'prefix'>) {

@@ -22,6 +22,7 @@ import {
   titleOf,
   unitsOf,
 } from '../../../state/schedules/records.ts'
+import { resetSchedules } from '../../../state/schedules/resets.ts'
 import { volumeById } from '../../../state/sites.ts'
 import { refuseLongLock } from '../../volume/snapshots/guards.ts'
 import { choosePolicy } from '../../volume/volumes.ts'
@@ -205,11 +206,11 @@ function checkSchedule(state: ClusterState, schedule: NamedSchedule): void {
   const { name, every_ms, keep, lock_ms, target, policy } = schedule
   checkFields(schedule)
   checkTiming(schedule)
-  if (namedSchedules(state).filter(one => one.name !== name).length >= schedulesMax) {
-    throw new ShoalError('conflict', `a cluster has at most ${schedulesMax} named schedules`, {
-      next: 'let one schedule select more volumes: shoal schedule list',
+  refuseAnotherSchedule(namedSchedules(state).filter(one => one.name !== name).length)
+  if (resetSchedules.get(state, name))
+    throw new ShoalError('exists', `schedule ${name} resets clones`, {
+      next: 'choose another name',
     })
-  }
   if (policy !== null) choosePolicy(state, policy, '')
   if (schedule.project) findProject(state, schedule.project)
   if (target === null) {
@@ -227,14 +228,29 @@ function checkSchedule(state: ClusterState, schedule: NamedSchedule): void {
   })
 }
 
-function checkFields(schedule: NamedSchedule): void {
-  const { name, labels, keep, every_ms, target, lock_ms } = schedule
-  const invalid = (message: string, next: string) => new ShoalError('usage', message, { next })
+/** @throws ShoalError `conflict` if the cluster has no room for another schedule beside `count`. */
+export function refuseAnotherSchedule(count: number): void {
+  if (count < schedulesMax) return
+  throw new ShoalError('conflict', `a cluster has at most ${schedulesMax} named schedules`, {
+    next: 'let one schedule select more volumes: shoal schedule list',
+  })
+}
+
+/** Checks the name of a schedule and the keys of its labels. @throws ShoalError `usage`. */
+export function checkNames({ name, labels }: Pick<NamedSchedule, 'name' | 'labels'>): void {
   if (checkName('schedule', name).length > nameLengthMax || name.startsWith('auto-')) {
-    const next = `use at most ${nameLengthMax} characters, which do not begin with auto-`
-    throw invalid(`invalid schedule name "${name}"`, next)
+    throw new ShoalError('usage', `invalid schedule name "${name}"`, {
+      next: `use at most ${nameLengthMax} characters, which do not begin with auto-`,
+    })
   }
   for (const selector of labels) checkName('label', selector.split('=')[0]!)
+}
+
+function checkFields(schedule: NamedSchedule): void {
+  const { keep, every_ms, target, lock_ms } = schedule
+  const invalid = (message: string, next: string) => new ShoalError('usage', message, { next })
+  checkNames(schedule)
+  if (keep.length === 0) throw invalid('the retention is missing', 'add --keep, such as --keep 7d')
   if (keep[0]!.period_ms !== every_ms || keep.some(one => one.period_ms < every_ms))
     throw invalid(
       'invalid retention',

@@ -10,6 +10,7 @@ import {
   type LostRange,
   type VolumeRecord,
 } from '../../../data/state.ts'
+import { disposablePolicies } from '../../../state/documents/disposable.ts'
 
 const blockBytes = 4096
 
@@ -53,9 +54,18 @@ export function lostBlockFindings(state: ClusterState): Finding[] {
   const damaged = new Set(state.damage.map(damage => damage.volume))
   if (damaged.size === 0) return []
   const volumes = state.volumes.filter(one => damaged.has(one.id) && !one.recycled)
-  return volumes.flatMap(volume =>
-    isActive(volume) ? findingsOf(volume, damageOf(state, volume)) : inheritedLoss(state, volume),
-  )
+  const disposable = disposablePolicies(state)
+  return volumes.flatMap(volume => {
+    const found = isActive(volume)
+      ? findingsOf(volume, damageOf(state, volume))
+      : inheritedLoss(state, volume)
+    return disposable.has(volume.policy) ? found.map(one => asDisposable(volume, one)) : found
+  })
+}
+
+function asDisposable({ name, parent }: VolumeRecord, finding: Finding): Finding {
+  const next = parent ? `shoal volume reset ${name}` : finding.next
+  return { ...finding, health: 'ok', code: 'disposable_damaged', next }
 }
 
 /**

@@ -12,6 +12,7 @@ import {
   type VolumeRecord,
 } from '../../../data/state.ts'
 import { pgOfExtent, volumeSeed } from '../../../placement/index.ts'
+import { isDisposable } from '../../../state/documents/disposable.ts'
 import { parentOf } from '../../../state/lookups.ts'
 
 /** The lost parts of one volume, in bytes. */
@@ -56,19 +57,28 @@ export function volumesWithLosses(
  * about them, so it counts as healthy.
  */
 export function lostRangeFindings(state: ClusterState): Finding[] {
-  const names = volumesWithLosses(state).map(volume => volume.name)
-  if (names.length === 0) return []
-  const more = names.length > namesMax ? ` and ${names.length - namesMax} more` : ''
-  return [
-    {
-      health: 'ok',
-      code: 'ranges_lost',
-      message: `parts of ${names.slice(0, namesMax).join(', ')}${more} were given up, and fail to read until they are overwritten`,
-      next:
-        `list them: shoal volume show ${names[0]} --damage; after restoring what you need: ` +
-        `shoal volume clear-lost ${names[0]}`,
-    },
-  ]
+  const damaged = volumesWithLosses(state)
+  // A reset ends the loss of a clone's own blocks, but not that of the blocks which it inherits.
+  const isResettable = (volume: VolumeRecord) => {
+    const source = isDisposable(state, volume) ? parentOf(state, volume)?.volume : undefined
+    return source !== undefined && lostRangesOf(state, source).bytes === 0
+  }
+  return [...Map.groupBy(damaged, isResettable)].map(([isReset, volumes]): Finding => {
+    const names = volumes.map(volume => volume.name)
+    const more = names.length > namesMax ? ` and ${names.length - namesMax} more` : ''
+    const message = `parts of ${names.slice(0, namesMax).join(', ')}${more} were given up, and fail to read until they are overwritten`
+    if (isReset)
+      return {
+        health: 'ok',
+        code: 'disposable_damaged',
+        message,
+        next: `shoal volume reset ${names[0]}`,
+      }
+    const next =
+      `list them: shoal volume show ${names[0]} --damage; after restoring what you need: ` +
+      `shoal volume clear-lost ${names[0]}`
+    return { health: 'ok', code: 'ranges_lost', message, next }
+  })
 }
 
 function* lostExtents(state: ClusterState, volume: VolumeRecord, losses: readonly LossRecord[]) {

@@ -2,7 +2,7 @@
 // command, however many snapshots it names. The API routes call this service.
 
 import type { Clock } from '../../../common/clock.ts'
-import { isOutage, ShoalError, toShoalError } from '../../../common/errors.ts'
+import { ShoalError } from '../../../common/errors.ts'
 import { differentError, notKept, refuseDifferent } from '../../../common/if-absent.ts'
 import {
   checkLabelChanges,
@@ -12,14 +12,13 @@ import {
   type Labels,
   labelsMax,
 } from '../../../common/labels.ts'
-import { parseSnapshotName, timeStamp } from '../../../common/names.ts'
+import { parseSnapshotName } from '../../../common/names.ts'
 import type { Random } from '../../../common/random.ts'
 import { refuseIncomplete } from '../../../common/unfinished-imports.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type ClusterState, hasData, snapshotsOf, type VolumeRecord } from '../../../data/state.ts'
 import type { Commit } from '../../../data/transaction.ts'
 import { Consistency, consistencyLabel } from '../../../state/consistency.ts'
-import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
 import { readerRelease, readersOf } from '../../../state/exports/readers.ts'
 import { refuseIfReceiving } from '../../../state/exports/transfer-exports.ts'
 import {
@@ -316,62 +315,6 @@ export class Snapshots {
         reply: commit => views(commit).map(one => ({ ...one, deleted: true, attached: [] })),
       }
     })
-  }
-
-  /**
-   * Returns a volume to the content of one of its snapshots. Later snapshots are kept. With `undo`, it first
-   * keeps the present content as a snapshot, and returns the name of that.
-   * @throws ShoalError `busy` if the volume is attached or exported; `refused` without `undo` if it is
-   *   protected; the errors of `create`.
-   */
-  async rollback(
-    name: string,
-    { undo, dry_run }: { undo: boolean; dry_run: boolean },
-    signal?: AbortSignal,
-  ): Promise<string | null> {
-    const check = (state: ClusterState) => {
-      const { volume, snapshot } = findSnapshot(state, name)
-      refuseIfAttached(state, volume)
-      if (!undo && volume.protected) {
-        throw new ShoalError('refused', `${volume.name} is protected, and its data would be lost`, {
-          next: `keep its present content as a snapshot: shoal snapshot rollback ${name}`,
-        })
-      }
-      return { volume, snapshot }
-    }
-    const { volume, snapshot } = check(await this.#cluster.state())
-    if (dry_run) return null
-    const saved = undo
-      ? await this.#cluster.provided(check, () => this.#saveContent(volume, signal))
-      : null
-    try {
-      await this.#cluster.change(state => {
-        check(state)
-        return { type: 'rollback_volume', volume: volume.id, snapshot: snapshot.id }
-      })
-    } catch (thrown) {
-      // After an outage the rollback may have happened, and then only that snapshot has the data.
-      if (saved && thrown instanceof ShoalError && !isOutage(thrown))
-        await this.#cluster.change({
-          type: 'delete_snapshots',
-          snapshots: [[volume.id, saved.id]],
-        })
-      throw thrown
-    }
-    return saved?.name ?? null
-  }
-
-  async #saveContent(volume: VolumeRecord, signal?: AbortSignal): Promise<SnapshotView> {
-    const stamp = timeStamp(await this.#cluster.nowMs())
-    const name = `${volume.name}@before-rollback-${stamp}-${this.#init.random.hex(2)}`
-    try {
-      const wanted = { snapshots: [name], keep_ms: null, lock_ms: null, freeze: false }
-      return (await this.create(wanted, signal))[0]!
-    } catch (thrown) {
-      const { code, message, why, next, data } = toShoalError(thrown)
-      const advice = [next, 'to give the present content up instead, add --no-undo'].filter(Boolean)
-      throw new ShoalError(code, message, { why, next: advice.join('; '), data })
-    }
   }
 }
 

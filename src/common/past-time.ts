@@ -1,6 +1,6 @@
-// Parses the times by which the operator selects a backup.
-import { parseDuration } from '../../common/duration.ts'
-import { ShoalError } from '../../common/errors.ts'
+// Parses the times by which the operator selects a backup or a snapshot.
+import { parseDuration } from './duration.ts'
+import { ShoalError } from './errors.ts'
 
 const datePattern = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d)?(\.\d+)?(Z|[+-]\d\d:\d\d)?)?$/
 
@@ -20,4 +20,15 @@ export function parsePastTime(text: string, nowMs: number): number {
   throw new ShoalError('usage', `invalid time "${text}"`, {
     next: 'use a time such as "2030-01-31 14:00", a day, yesterday, or an age such as 6h',
   })
+}
+
+/** The latest time that a `Date` can have. */
+export const latestTimeMs = 8.64e15
+
+/**
+ * Like `parsePastTime`, but also accepts `now`. That selects the newest snapshot even if this machine's
+ * clock is behind the cluster's.
+ */
+export function parseSnapshotTime(text: string, nowMs: number): number {
+  return text === 'now' ? latestTimeMs : parsePastTime(text, nowMs)
 }
