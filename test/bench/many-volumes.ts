@@ -7,7 +7,7 @@ import { ManyVolumes } from '../helpers/scenarios/many-volumes.ts'
 import { sleep } from '../helpers/sleep.ts'
 import { median } from './against/median.ts'
 import { clusterCpuSeconds } from './io/costs.ts'
-import { writeBlock } from './stalls/client.ts'
+import { fio, writeBlock } from './stalls/client.ts'
 
 type Figures = Record<string, number>
 
@@ -171,6 +171,49 @@ export async function measureRequests(program: string, count: number): Promise<F
         one => one.used !== null,
       ).length
     })
+    return figures
+  } finally {
+    await net.down()
+  }
+}
+
+/**
+ * Returns the processor time of creating and of resetting 100 clones, for two sizes of their source. The
+ * time includes the work that follows in the background.
+ */
+export async function measureBranches(program: string): Promise<Figures> {
+  const net = new NetCluster(optionsFor(program))
+  const figures: Figures = {}
+  const row = async (name: string, act: () => Promise<unknown>) => {
+    await sleep(5_000)
+    figures[`${name}: ms of CPU`] = (await cost(net, () => act().then(() => sleep(5_000)))).cpu
+  }
+  try {
+    await net.up()
+    const { api } = net.peer('p1')
+    await row('nothing', async () => undefined)
+    for (const mib of [1, 100]) {
+      const source = `db${mib}`
+      await createVolume(api, source, mib * 2 ** 20)
+      await fio((await exportAt(api, source, { limitMs })).uri, ['--rw=write', '--bs=1M'])
+      const snapshots = [`${source}@night`]
+      await api.call('snapshot.create', {
+        body: { snapshots, keep_ms: null, lock_ms: null, freeze: false },
+      })
+      const volumes = Array.from({ length: 100 }, (_, at) => `${source}-${at}`)
+      const clones = { params: { name: snapshots[0]! }, body: { names: volumes, policy: null } }
+      const reset = () =>
+        api.call('volume.reset', { body: { volumes, delete_snapshots: false, dry_run: false } })
+      await row(`creating 100 clones of ${mib} MiB`, () => api.call('volume.clone', clones))
+      await row(`resetting 100 unused clones of ${mib} MiB`, reset)
+      for (const name of mib === 100 ? volumes : []) {
+        const { id, uri } = await exportAt(api, name, { limitMs })
+        await writeBlock(uri)
+        await api.call('export.delete', { params: { id }, query: { force: true } })
+      }
+      if (mib === 100) await row(`resetting 100 written clones of ${mib} MiB`, reset)
+      await api.call('volume.delete_several', { body: { volumes, purge: true } })
+    }
     return figures
   } finally {
     await net.down()

@@ -12,12 +12,12 @@ import { WideClient } from '../helpers/cluster/wide-client.ts'
 import { sleep } from '../helpers/sleep.ts'
 import { buildRevision, resolveCommit } from './against/revision.ts'
 import { clusterCpuSeconds } from './io/costs.ts'
-import { measureFailover, measureRequests, measureStalls } from './many-volumes.ts'
+import { measureBranches, measureFailover, measureRequests, measureStalls } from './many-volumes.ts'
 
 const usage = `usage: npm run bench:scale -- [OPTION...]
   --against REV   also measure that revision, and print the ratios
   --build-dir DIR build REV in DIR and keep it, or reuse the build there
-  --part NAME     measure only one of: form, client, failover, stalls, requests
+  --part NAME     measure only one of: form, client, failover, stalls, requests, branches
   --exports N,... the numbers of volumes that fail over (default: 200,1000)
   --volumes N     the volumes among which the requests run (default: 10000)
   --peers N       the size of the cluster that is formed (default: 30)
@@ -132,6 +132,7 @@ const parts = {
   failover: measureFailovers,
   stalls: measureStalls,
   requests: (program: string) => measureRequests(program, Number(options.volumes)),
+  branches: measureBranches,
 }
 
 async function measure(root: string): Promise<Figures> {

@@ -9,7 +9,8 @@ const words = (text: string) => text.trim().split(/\s+/)
 /** Only longer runs of this simulator are certain to propose these. `--commands` checks that. */
 export const rare = words(`
   abort_snapshots change_verification expire_volume mark_backup rename_volume set_labels
-  start_restore_in_place create_service update_service assign_service report_service delete_service`)
+  start_restore_in_place create_service update_service assign_service report_service delete_service
+  reset_clones set_clone_expiry rename_snapshot set_snapshot_expiry lock_snapshot`)
 
 /** The data plane's simulator proposes these, itself or through the crates `local` and `meta`. */
 export const ofDataSimulator = words(`

@@ -12,6 +12,7 @@ export const workloads = [
   'services',
   'rebuild',
   'clones',
+  'branches',
 ] as const
 /** What else happens. See docs/internals/control-simulator.md. */
 export const features = [
@@ -54,12 +55,14 @@ export const rounds = { short: 2, usual: 12 }
 
 const hourMs = 3_600_000
 const usualWorkloads = [
-  ...workloads.filter(one => one !== 'rebuild' && one !== 'clones'),
+  ...workloads.filter(one => !['rebuild', 'clones', 'branches'].includes(one)),
   'backups' as const,
 ]
 const rebuildShare = 0.05
 /** The part of the seeds of `backups` that run `clones` instead. */
 const clonesShare = 0.12
+/** The part of the seeds of `snapshots` that run `branches` instead. */
+const branchesShare = 0.25
 const shares: Record<Feature, number> = {
   faults: 0.8,
   clocks: 0.3,
@@ -97,8 +100,9 @@ export function planOf(seed: number, options: Options): Plan {
   const workload = named.length === 0 && dice.chance(rebuildShare) ? 'rebuild' : drawn
   const last = features.slice(6).filter(has)
   const isOfClones = named.length === 0 && workload === 'backups' && dice.chance(clonesShare)
+  const isOfBranches = named.length === 0 && workload === 'snapshots' && dice.chance(branchesShare)
   return {
-    workload: isOfClones ? 'clones' : workload,
+    workload: (isOfClones && 'clones') || (isOfBranches && 'branches') || workload,
     features: new Set([...first, ...later, ...last]),
     rounds: options.rounds,
     periodMs: ['shares', 'services'].includes(workload) ? 0 : periodMs,

@@ -70,6 +70,11 @@ export const recordedSeeds: Record<Mutant, Recorded> = {
   ImageDeleted: row(9, 'clones', 4, 'image-deleted'),
   ImageUnequal: row(5, 'clones', 4, 'backup-differs'),
   ImageLocksEnd: row(6, 'clones', 6, 'backup-unlocked'),
+  CloneLosesSnapshots: row(1, 'branches', 4, 'clone-retention'),
+  ClonesNeverExpire: row(1, 'branches', 2, 'expiry-owed'),
+  ResetRepeats: row(1, 'branches', 2, 'reset-unasked'),
+  ResetIgnoresGrant: row(1, 'branches', 4, 'tenant-escapes'),
+  ResetLeavesServiceStopped: row(1, 'branches', 1, 'service-owed'),
 }
 
 /** A change of the product shifts the traces, so the seeds that follow a recorded one count too. */

@@ -9,6 +9,7 @@ import type { Command } from '../../src/data/command.ts'
 import { Dice } from '../helpers/dice.ts'
 import { followAdvice } from './actors/advice.ts'
 import { Backups } from './actors/backups.ts'
+import { Branches } from './actors/branches.ts'
 import { Chores } from './actors/chores.ts'
 import { Clones } from './actors/clones.ts'
 import { Faults } from './actors/faults.ts'
@@ -46,6 +47,7 @@ const workloadTypes: Record<WorkloadName, new (stage: Stage) => Workload> = {
   services: Services,
   rebuild: Rebuild,
   clones: Clones,
+  branches: Branches,
 }
 /** How often the operator follows the findings at the end. Locks can make that take several intervals. */
 const adviceRoundsMax = 12
