@@ -7,6 +7,7 @@ import type { Finding } from '../../common/finding.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { type ClusterState, peerName, type VolumeRecord } from '../../data/state.ts'
 import { volumeSubset } from '../../data/state-delta.ts'
+import { volumeWithId } from '../../state/lookups.ts'
 import { fence } from './sharing.ts'
 
 const volumesInHandover = volumeSubset(one => one.is_handing_over === true)
@@ -136,7 +137,19 @@ export class Handovers {
   }
 
   async #fence(volume: VolumeRecord, peer: string): Promise<void> {
-    await fence(this.#cluster, volume.name, { peer, if_attached: true, timeout_ms: fenceTimeoutMs })
+    const check = (state: ClusterState) => {
+      const now = volumeWithId(state, volume.id)
+      if (now?.name === volume.name && now.is_handing_over && now.generation === volume.generation)
+        return
+      throw new ShoalError('conflict', 'the handover has ended', { data: { is_outdated: true } })
+    }
+    const request = { peer, if_attached: true, timeout_ms: fenceTimeoutMs }
+    try {
+      await this.#cluster.provided(check, () => fence(this.#cluster, volume.name, request))
+    } catch (thrown) {
+      if (thrown instanceof ShoalError && thrown.data?.is_outdated) return
+      throw thrown
+    }
     await this.#record(volume, `${peer} stayed down`)
   }
 

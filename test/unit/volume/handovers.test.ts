@@ -107,4 +107,18 @@ test('a destination that stays down is fenced', async () => {
   assert.equal(await ended, [source])
 })
 
+test('a destination that has completed the handover since the check is not fenced', async () => {
+  await fixture.mutate(state => {
+    state.peers[1]!.state = 'down'
+  })
+  const peer = on(source, 'open')
+  await holdersAfter(20, peer)
+  fixture.data.overrides.set('device.list', () => {
+    const { generation } = fixture.data.state!.volumes[0]!.attachments[0]!
+    fixture.data.apply({ type: 'detach', volume: 1, peer: source, generation })
+    return []
+  })
+  assert.equal(await holdersAfter(1, peer), [destination])
+})
+
 test.run()
