@@ -4,7 +4,7 @@ import { ApiClient } from '../api/client.ts'
 import type { Clock } from '../common/clock.ts'
 import type { Config } from '../common/config.ts'
 import type { Log } from '../common/log.ts'
-import type { Loops } from '../common/loop.ts'
+import type { Loop, Loops } from '../common/loop.ts'
 import type { PeerPaths } from '../common/paths.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { Mounter } from '../drivers/mount/mounter.ts'
@@ -39,13 +39,31 @@ const handOverMs = 20_000
 
 /**
  * Starts the parts of the daemon that run shares and other floating services. Returns the function
- * that hands this peer's services over to others, and then stops those parts.
+ * that hands this peer's services over to others.
  */
 export function startFloatingServices(init: FloatingServicesInit): () => Promise<void> {
-  const { config, cluster, peer, clock, log } = init
+  const { config, peer, log } = init
   const holdMs = holdTimeMs(config['data.lease'])
   const mounter = new Mounter(new ApiClient(init.apiSocket), message => log.warn(message))
   const agent = new ServiceAgent({ ...init, mounter, holdMs, selfId: () => peer.peerId })
+  const coordination = startCoordination(init)
+  // A failover cannot wait for the batches in which `Loops` wakes the followers of a large cluster.
+  const unsubscribe = peer.onChange(() => {
+    agent.wake()
+    for (const loop of coordination) loop.wake()
+  })
+  return async () => {
+    await agent.stop(handOverMs)
+    unsubscribe()
+  }
+}
+
+/** Starts the loops that assign the services and change their settings. They touch no machine. */
+export function startCoordination(
+  init: Pick<FloatingServicesInit, 'config' | 'cluster' | 'peer' | 'clock' | 'log' | 'loops'>,
+): Loop[] {
+  const { config, cluster, peer, clock, log } = init
+  const holdMs = holdTimeMs(config['data.lease'])
   const isSilent = (id: number) => peer.presenceOf(id) === 'down'
   const coordinator = new Coordinator({ cluster, clock, log, holdMs, isSilent })
   const assign = async () => peer.peerId !== null && coordinator.pass()
@@ -54,16 +72,5 @@ export function startFloatingServices(init: FloatingServicesInit): () => Promise
   const checkPorts = async () =>
     peer.peerId !== null && ports.check(peer.peerId, clock.monotonicMs())
   const portLoop = serviceLoop(init.loops, 'watch the source ports', sourcePortCheckMs, checkPorts)
-  // A failover cannot wait for the batches in which `Loops` wakes the followers of a large cluster.
-  const unsubscribe = peer.onChange(() => {
-    agent.wake()
-    loop.wake()
-    portLoop.wake()
-  })
-  return async () => {
-    await agent.stop(handOverMs)
-    unsubscribe()
-    loop.stop()
-    portLoop.stop()
-  }
+  return [loop, portLoop]
 }

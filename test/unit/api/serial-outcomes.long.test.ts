@@ -1,7 +1,9 @@
-// Checks that any two requests which overlap act as if one had come first. serial-outcomes.test.ts has the
-// pairs in which an object is deleted or renamed.
+// Checks that any two requests which overlap act as if one had come first, and so do a request and a pass of
+// a loop. serial-outcomes.test.ts has the pairs in which an object is deleted or renamed.
+
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { LoopRaces } from '../../helpers/fixtures/loop-races.ts'
 import { RequestRaces } from '../../helpers/fixtures/request-races.ts'
 
 const test = suite('serial outcomes of all pairs')
@@ -14,6 +16,20 @@ test('a request that another overtakes does what it does after that one', async 
       faults.push(...[(await races.race(held, other)) ?? []].flat())
   await races.close()
   assert.equal(faults, [])
+})
+
+test('a pass of a loop and a request that overtake each other write nothing that is outdated', async () => {
+  const races = await RequestRaces.start()
+  const loops = await LoopRaces.start(races)
+  const faults: (string | null)[] = []
+  for (const task of loops.effective)
+    for (const request of races.effective)
+      faults.push(
+        await loops.overtakePass(task, request),
+        await loops.overtakeRequest(request, task),
+      )
+  await races.close()
+  assert.equal(faults.filter(Boolean), [])
 })
 
 test.run()

@@ -1,5 +1,5 @@
-// Checks, for every route, that a request acts on the cluster as it is at its commit. The requests
-// are derived from the table of routes. serial-outcomes.long.test.ts runs all pairs of them.
+// Checks that each request and each pass of a loop acts on the cluster as it is at its commit. They are
+// derived from the table of routes and from the daemon's loops. serial-outcomes.long.test.ts runs all pairs.
 
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -7,14 +7,17 @@ import { routes } from '../../../src/api/contract.ts'
 import type { Route } from '../../../src/api/route.ts'
 import { activateMutant, type Mutant } from '../../../src/common/mutants.ts'
 import { before } from '../../helpers/before.ts'
+import { LoopRaces } from '../../helpers/fixtures/loop-races.ts'
 import { RequestRaces } from '../../helpers/fixtures/request-races.ts'
 import { type RouteRequest, routeRequests } from '../../helpers/fixtures/route-requests.ts'
 
 const test = suite('serial outcomes')
 let races: RequestRaces
+let loops: LoopRaces
 
 before(test, async () => {
   races = await RequestRaces.start()
+  loops = await LoopRaces.start(races)
 })
 test.after.each(() => activateMutant(null))
 test.after(() => races.close())
@@ -125,6 +128,43 @@ for (const [mutant, held, other] of mutated) {
     assert.is(await races.race(titled(held), titled(other)), null)
     activateMutant(mutant)
     assert.type(await races.race(titled(held), titled(other)), 'string')
+  })
+}
+
+test('each loop has work in loop-work.ts, unless no request can outdate what it writes', () => {
+  const unraced = [
+    // These commit nothing.
+    'check the tokens of running work',
+    'warn iSCSI hosts of low space',
+    // These record what only their own process or its machine knows.
+    'record the history',
+    'record the use of tokens',
+    'record the clients of the exports',
+    'keep the leases of the tasks',
+    'serve the exported backups',
+    'check the tie-breaker',
+    'watch the source ports',
+    // An outcome is never changed.
+    'delete old outcomes of tasks',
+    // Its commands name the epochs that they expect, and the next pass corrects the others.
+    'reconcile the cluster',
+  ]
+  assert.equal(
+    loops.tasks.filter(task => !loops.effective.includes(task) && !unraced.includes(task)),
+    [],
+  )
+})
+
+const overtakenLoops = [
+  ['run the schedules', 'schedule.remove'],
+  ['run the schedules', 'backup.unschedule'],
+  ['start the changes of key and policy', 'volume.clone'],
+] as const
+for (const [task, other] of overtakenLoops) {
+  test(`"${task}" needs its protection from ${other}`, async () => {
+    assert.is(await loops.overtakePass(task, titled(other)), null)
+    activateMutant('ReadsForgotten')
+    assert.type(await loops.overtakePass(task, titled(other)), 'string')
   })
 }
 
