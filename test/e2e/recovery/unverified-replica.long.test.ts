@@ -6,7 +6,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
-import { apiOf } from '../../helpers/cluster/api.ts'
+import { apiOf, exportAt } from '../../helpers/cluster/api.ts'
 import { askData, propose } from '../../helpers/cluster/data-socket.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { moveHead } from '../../helpers/cluster/replica-contents.ts'
@@ -158,6 +158,7 @@ async function restoreOnlyVoter(): Promise<void> {
   // For a moment, the status calls the second server down and advises this, which must discard nothing.
   // It is refused while the disk of that server is being opened.
   await until('the recovery of the policy', () => recoverPolicy().then(Boolean, () => false))
+  await exportAt(apiOf(demo.peer('p1').server), 'demo', { limitMs: 60_000 })
   await readOnceServed(0xbb)
 }
 
