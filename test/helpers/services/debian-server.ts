@@ -1,4 +1,4 @@
-// A Debian 12 server in a container: systemd is its first process, apt works, and Shoal runs under its own
+// A Debian server in a container: systemd is its first process, apt works, and Shoal runs under its own
 // units. Its daemon is loop-device-daemon.ts, because the host may have no ublk.
 import { execFileSync, spawn } from 'node:child_process'
 import { hash } from 'node:crypto'
@@ -11,19 +11,36 @@ import { until } from '../until.ts'
 import { runningPrograms } from './processes.ts'
 import type { TestServer } from './two-servers.ts'
 
-const packages = [
+const basePackages = [
   ...['systemd', 'systemd-sysv', 'dbus', 'procps', 'curl', 'e2fsprogs', 'fuse3', 'libnbd-bin'],
-  ...['iproute2', 'iputils-arping', 'ndisc6', 'libndp-tools', 'libatomic1'],
-  ...['postgresql', 'mariadb-server', 'docker.io', 'docker-compose', 'lxc', 'busybox-static'],
-].join()
-const tree = join(packageRoot, '.cache/debian', `server-${hash('sha256', packages).slice(0, 16)}`)
+  ...['iproute2', 'iputils-arping', 'ndisc6', 'libndp-tools', 'libatomic1', 'postgresql'],
+]
+/** The packages of a server by the name of its release: Debian 12 or 13. */
+const packagesOf = {
+  bookworm: ['mariadb-server', 'docker.io', 'docker-compose', 'lxc', 'busybox-static'],
+  trixie: [
+    ...['docker.io', 'docker-cli', 'docker-compose', 'podman', 'crun', 'lxc'],
+    ...['busybox-static', 'xfsprogs'],
+  ],
+}
+type Release = keyof typeof packagesOf
 
 /** The files of these packages stay in /debs, so that a server can upgrade them without a network. */
 const keepPackages = `mkdir "$1/debs"; cd "$1/var/cache/apt/archives"
-  cp postgresql-15_* postgresql-common_* mariadb-server_* docker.io_* "$1/debs"`
+  find . -regextype egrep -regex './(postgresql-([0-9]+|common)|mariadb-server|docker.io)_.*' -exec cp {} "$1/debs" ';'`
+
+function packageList(release: Release): string {
+  return [...basePackages, ...packagesOf[release]].join()
+}
+
+function treeOf(release: Release): string {
+  const key = hash('sha256', packageList(release)).slice(0, 16)
+  return join(packageRoot, '.cache/debian', `server-${key}`)
+}
 
 /** Creates the root file system that all servers start from, unless it is cached. It needs the network. */
-export function installServerTree(): void {
+export function installServerTree(release: Release = 'bookworm'): void {
+  const tree = treeOf(release)
   if (existsSync(tree)) return
   console.log(`Installing a Debian server into ${tree}. That takes some minutes, but only once.`)
   installedProgram('mmdebstrap', '/usr/bin/mmdebstrap')
@@ -31,11 +48,11 @@ export function installServerTree(): void {
   const [mirror] = execFileSync('apt-get', query, { encoding: 'utf8' }).split('\n')
   const omitted = ['doc', 'man', 'locale'].map(dir => `--dpkgopt=path-exclude=/usr/share/${dir}/*`)
   const options = ['--quiet', '--variant=apt', '--dpkgopt=force-unsafe-io', ...omitted]
-  const contents = [`--include=${packages}`, `--customize-hook=${keepPackages}`]
-  const source = `deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] ${mirror} bookworm main`
+  const contents = [`--include=${packageList(release)}`, `--customize-hook=${keepPackages}`]
+  const source = `deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] ${mirror} ${release} main`
   rmSync(`${tree}.new`, { recursive: true, force: true })
   mkdirSync(dirname(tree), { recursive: true })
-  execFileSync('mmdebstrap', [...options, ...contents, 'bookworm', `${tree}.new`, source], {
+  execFileSync('mmdebstrap', [...options, ...contents, release, `${tree}.new`, source], {
     stdio: 'inherit',
   })
   renameSync(`${tree}.new`, tree)
@@ -94,10 +111,12 @@ export class DebianServer implements TestServer {
   readonly #number: number
   readonly #dir: string
   readonly #group: string
+  readonly #tree: string
   /** The ID of its first process. */
   #pid = 0
 
-  constructor(number: number, dir: string) {
+  constructor(number: number, dir: string, release: Release = 'bookworm') {
+    this.#tree = treeOf(release)
     this.name = `n${number}`
     this.#number = number
     this.#dir = join(dir, this.name)
@@ -113,7 +132,7 @@ export class DebianServer implements TestServer {
   async boot(): Promise<void> {
     const { name } = this
     mkdirSync(this.#group)
-    const paths = { DIR: this.#dir, TREE: tree, CHECKOUT: packageRoot }
+    const paths = { DIR: this.#dir, TREE: this.#tree, CHECKOUT: packageRoot }
     const env = { ...process.env, ...paths, NAME: name, PROGRAM: process.env.SHOAL_TEST_PROGRAM }
     const start = ['unshare', ...namespaces, '--fork', 'bash', '-ec', boot]
     const args = ['-c', 'echo $$ >"$0/cgroup.procs"; exec "$@"', this.#group, ...start]
