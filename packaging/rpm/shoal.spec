@@ -64,7 +64,7 @@ if [ -n "$served" ]; then
   exit 1
 fi
 systemctl --no-reload disable shoal.service >/dev/null 2>&1 || true
-[ ! -d /run/systemd/system ] || systemctl stop shoal.service || true
+[ ! -d /run/systemd/system ] || systemctl stop shoal.service shoal-docker.socket || true
 
 %postun
 # /var/lib/shoal stays, because the peer's disks are of no use to it without that.
@@ -76,6 +76,9 @@ systemctl --no-reload disable shoal.service >/dev/null 2>&1 || true
 /usr/sbin/fence_shoal
 /usr/lib/shoal
 /usr/lib/systemd/system/*.service
+/usr/lib/systemd/system/*.socket
+/usr/lib/systemd/system/docker-.scope.d
+/usr/share/containers/systemd/container.d/shoal.conf
 /usr/lib/udev/rules.d/*.rules
 /usr/share/bash-completion/completions/shoal
 /usr/share/fish/vendor_completions.d/shoal.fish

@@ -234,6 +234,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'containers.md#names-and-files',
     'Several volumes have the same label `docker.name`, so no container can start with that name. Remove the label from all but one.',
   ],
+  docker_not_encrypted: [
+    'error',
+    'containers.md#docker',
+    'Podman was asked for an encrypted volume, and has mounted a plain one of that name.',
+  ],
   domain_ignored: [
     'notice',
     'policies.md#control-placement',

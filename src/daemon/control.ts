@@ -150,7 +150,9 @@ export class Control {
     const processor = new ProcessorWatch(clock, () => readRunQueueTimes(this.#init.process.pid))
     const watches = [processor, new StoppedMounts(cluster), new ConnectionWatch(cluster, this.peer)]
     const machineFindings = (): MachineFinding[] =>
-      [this.#machine, services.exports.sockets, ...watches].flatMap(one => one?.findings() ?? [])
+      [this.#machine, this.#plugin, services.exports.sockets, ...watches].flatMap(
+        one => one?.findings() ?? [],
+      )
     const services: Services = buildServices({
       dumpCluster: excerpt => dumpCluster(this.#apiSocket, excerpt),
       restoreCluster: (...args) => restoreCluster(this.#apiSocket, ...args),

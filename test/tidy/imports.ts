@@ -133,6 +133,7 @@ const exceptions: Record<string, readonly string[]> = {
   'src/commands/csi.ts': ['drivers/csi'],
   'src/commands/libvirt-hook.ts': ['drivers/hypervisors'],
   'src/commands/opennebula-driver.ts': ['drivers/hypervisors'],
+  'src/commands/daemon/docker-relay.ts': ['drivers/docker'],
   'src/commands/daemon/remove-devices.ts': ['daemon'],
   'src/commands/detach.ts': ['ublk'],
   'src/commands/doctor.ts': ['services/doctor'],

@@ -2,6 +2,7 @@
 // requests do not pair up: `docker cp` sends both with the ID of a running container, a restarted
 // engine repeats Mount, and no Unmount follows a crash. A volume is therefore in use if a mount
 // table shows it in a container. The requests only cover the time until a container has started.
+// Podman's request lasts while Podman counts a user, because it sends no other for the next container.
 import { rmdir } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import type { Clock } from '../../common/clock.ts'
@@ -19,6 +20,7 @@ import {
 } from '../../filesystems/served-dir.ts'
 import { hasStopped } from '../../filesystems/stopped.ts'
 import { canonicalDir, type Mounter, stoppedError } from '../mount/mounter.ts'
+import { engineOf, type InspectVolume, podmanMountId } from './engines.ts'
 import { type DockerVolume, hashedName, refuseAmbiguous } from './options.ts'
 import type { Claim, PluginFile } from './plugin-file.ts'
 
@@ -27,6 +29,7 @@ export interface ContainerMountsInit {
   mountDir: string
   mounter: Mounter
   file: PluginFile
+  inspect: InspectVolume
   clock: Clock
   log: Log
   loops: Loops
@@ -130,14 +133,16 @@ export class ContainerMounts {
 
   /**
    * Releases the volumes that had no user at this sweep and the previous one. A single observation
-   * is not enough, because Podman sends no request when one container succeeds another.
+   * is not enough, because a container that restarts is briefly in no mount table.
    */
   async sweep(): Promise<void> {
     const mounts = await allMounts()
     const wasIdle = this.#idle
     this.#idle = new Set()
     for (const [name, { volume }] of [...this.#claims]) {
-      if (this.#queues.has(name) || (await this.#isInUse(name, mounts))) continue
+      if (this.#queues.has(name)) continue
+      await this.#expirePodmanRequest(name, mounts)
+      if (await this.#isInUse(name, mounts)) continue
       this.#idle.add(name)
       // The other volumes do not wait, because a release blocks while the volume's I/O does.
       if (wasIdle.has(name)) void this.#inOrder(name, () => this.#releaseIfUnused(name, volume))
@@ -233,8 +238,26 @@ export class ContainerMounts {
     const nowMs = this.#init.clock.nowMs()
     const requests = this.#claims.get(name)?.requests ?? new Map<string, number>()
     for (const [id, atMs] of requests)
-      if (Math.abs(nowMs - atMs) > startGraceMs) requests.delete(id)
+      if (engineOf(id) === 'docker' && Math.abs(nowMs - atMs) > startGraceMs) requests.delete(id)
     return requests.size > 0 || this.#hasContainer(name, mounts)
+  }
+
+  /**
+   * Ends Podman's request if its Unmount was lost, or the machine has rebooted. Podman would not answer
+   * while its next Mount waits in the queue of the volume, so this runs outside of that.
+   */
+  async #expirePodmanRequest(name: string, mounts: readonly MountEntry[]): Promise<void> {
+    const { clock, inspect } = this.#init
+    const requests = this.#claims.get(name)?.requests
+    const atMs = requests?.get(podmanMountId)
+    if (!requests || atMs === undefined || Math.abs(clock.nowMs() - atMs) <= startGraceMs) return
+    if (await this.#hasContainer(name, mounts)) return
+    const isMounted = (await this.#mountOf(name)) !== undefined
+    const mayBeCounted = isMounted && (await inspect('podman', name))?.MountCount !== 0
+    // A Mount or an Unmount may have arrived meanwhile.
+    if (requests.get(podmanMountId) !== atMs) return
+    if (mayBeCounted) requests.set(podmanMountId, clock.nowMs())
+    else requests.delete(podmanMountId)
   }
 
   /**

@@ -3,9 +3,10 @@
 
 import type { ApiClient } from '../../api/client.ts'
 import type { Clock } from '../../common/clock.ts'
-import { ShoalError } from '../../common/errors.ts'
+import { isOutage, ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
 import type { Loops } from '../../common/loop.ts'
+import type { MachineFinding } from '../../common/machine-finding.ts'
 import { firstDifference, flagName } from '../../common/settings/table.ts'
 import { driverSettings } from '../../common/settings/volume.ts'
 import { formatSize } from '../../common/units.ts'
@@ -14,6 +15,7 @@ import { checkFormattable } from '../../filesystems/file-systems.ts'
 import { findSnapshot, findVolume, volumeWithId } from '../../state/lookups.ts'
 import { Mounter } from '../mount/mounter.ts'
 import { ContainerMounts } from './container-mounts.ts'
+import { type Engine, engineOf, type InspectVolume } from './engines.ts'
 import {
   checkEngineName,
   chooseVolumeName,
@@ -39,6 +41,10 @@ export interface VolumeDriverInit {
   catchUp: () => Promise<void>
   /** Returns the ID of this peer, or null while it is in no cluster. */
   selfId: () => number | null
+  /** Asks an engine about a volume. Without it, no engine answers. */
+  inspect?: InspectVolume
+  /** Records a warning about the volume with this ID in the cluster's events. */
+  recordWarning?: (volume: number, message: string) => Promise<unknown>
   filePath: string
   mountDir: string
   /** The size in bytes of a volume that is created without the option `size`. */
@@ -56,13 +62,28 @@ export class VolumeDriver {
   readonly mounts: ContainerMounts
   readonly #init: VolumeDriverInit
   readonly #file: PluginFile
+  readonly #inspect: InspectVolume
+  /** The IDs of the plain volumes that Podman has been asked to encrypt, and has mounted nevertheless. */
+  readonly #exposed = new Set<number>()
 
   constructor(init: VolumeDriverInit) {
     const { api, filePath, mountDir, clock, log, loops } = init
     this.#init = init
     this.#file = new PluginFile(filePath, log)
     const mounter = new Mounter(api, message => log.warn(message))
-    this.mounts = new ContainerMounts({ mountDir, mounter, file: this.#file, clock, log, loops })
+    this.#inspect = init.inspect ?? (async () => null)
+    const parts = { mounter, file: this.#file, inspect: this.#inspect }
+    this.mounts = new ContainerMounts({ ...parts, mountDir, clock, log, loops })
+  }
+
+  findings(): MachineFinding[] {
+    const exposed = this.#file.volumes.filter(one => this.#exposed.has(one.id) && !one.encrypted)
+    return exposed.map(notEncryptedError).map(({ message, why, next }) => ({
+      health: 'error',
+      code: 'docker_not_encrypted',
+      message: `${message}: ${why}`,
+      next: next!,
+    }))
   }
 
   /**
@@ -125,6 +146,10 @@ export class VolumeDriver {
     }
     const existing = this.#cached(name)!
     refuseAmbiguous(existing)
+    await this.#refuseOtherOptions(existing, options)
+  }
+
+  async #refuseOtherOptions(existing: DockerVolume, options: VolumeOptions): Promise<void> {
     refuseMismatch(existing, options)
     if (options.from !== null) refuseOtherSource(await this.refresh(), existing, options.from)
     await this.#refuseOtherSettings(existing, options)
@@ -155,13 +180,51 @@ export class VolumeDriver {
 
   /**
    * Mounts a volume for the mount ID `id`, and returns the directory for the container.
-   * @throws ShoalError as `get` and `ContainerMounts.mount` do, or if the volume cannot be labelled.
+   * @throws ShoalError as `get` and `ContainerMounts.mount` do, or if the volume cannot be labelled;
+   *   `refused` if it lacks the encryption that the engine was asked for.
    */
   async mount(name: string, id: string): Promise<string> {
     const found = await this.get(name)
+    const engine = engineOf(id)
+    const isFirst = (await this.mounts.pathOf(name)) === null
+    const isNewHere = isFirst && (await this.#isNewHere(found))
+    const check = () => this.#checkDroppedOptions(found, engine, isNewHere)
+    if (isFirst && engine === 'docker') await check()
+    if (this.#exposed.has(found.id) && !found.encrypted) throw notEncryptedError(found)
     const path = await this.mounts.mount(found, id)
     await this.#recordUse(found)
+    // Podman answers only after this request has ended.
+    if (isFirst && engine === 'podman') check().catch(() => this.#exposed.add(found.id))
     return path
+  }
+
+  /** Returns whether this peer has neither created the volume nor used it last. */
+  async #isNewHere({ id }: DockerVolume): Promise<boolean> {
+    const state = await this.#init.readState().catch(() => null)
+    return state !== null && volumeWithId(state, id)?.labels[peerLabel] !== this.#selfName(state)
+  }
+
+  /**
+   * Compares a volume with the options that its engine has. An engine sends no Create for a volume that
+   * exists. Only a lack of encryption is refused, because the operator may have changed the other settings
+   * since, and a container must still be able to move.
+   */
+  async #checkDroppedOptions(found: DockerVolume, engine: Engine, isNewHere: boolean) {
+    if (found.encrypted && !isNewHere) return
+    const given = (await this.#inspect(engine, found.name))?.Options ?? {}
+    const wantsEncryption = given.encrypt !== undefined && given.encrypt !== 'false'
+    if (wantsEncryption && !found.encrypted) throw notEncryptedError(found)
+    if (!isNewHere || Object.keys(given).length === 0) return
+    try {
+      await this.#refuseOtherOptions(found, parseOptions(given))
+    } catch (thrown) {
+      // The mount waits for the cluster, and reports an outage itself.
+      if (isOutage(thrown)) return
+      const { message, why } = toShoalError(thrown)
+      const text = `${engine} has ignored options of ${found.name}: ${why ?? message}`
+      this.#init.log.warn({ volume: found.volume }, text)
+      await this.#init.recordWarning?.(found.id, text).catch(() => undefined)
+    }
   }
 
   /**
@@ -287,6 +350,13 @@ function refuseMismatch(found: DockerVolume, { size, fs, policy }: VolumeOptions
   throw new ShoalError('exists', `volume ${found.name} already exists with other options`, {
     why: `it has size=${formatSize(found.size)}, fs=${found.fs} and policy=${found.policy}`,
     next: 'omit the options, or choose another name',
+  })
+}
+
+function notEncryptedError({ name, volume }: DockerVolume): ShoalError {
+  return new ShoalError('refused', `volume ${name} is not encrypted`, {
+    why: 'the container engine has ignored the option encrypt, because the volume existed',
+    next: `encrypt it: shoal volume set ${volume} --encrypt`,
   })
 }
 

@@ -2,6 +2,7 @@
 // It lets the plugin answer the engine while the cluster is unreachable, and release volumes after
 // a crash or a reboot. It never decides whether a volume is in use; the mount tables do.
 import { readFileSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
 import { isDeepStrictEqual } from 'node:util'
 import type { Log } from '../../common/log.ts'
 import { replaceFile } from '../../common/os/replace-file.ts'
@@ -34,6 +35,16 @@ interface Contents {
     requests: [id: string, atMs: number][]
     dir?: ServedDir | null
   }[]
+}
+
+/** Returns the engine's names of the volumes in the file at `path`, or none if that cannot be read. */
+export async function readVolumeNames(path: string): Promise<string[]> {
+  try {
+    const found: Contents = JSON.parse(await readFile(path, 'utf8'))
+    return found.volumes.map(one => one.name)
+  } catch {
+    return []
+  }
 }
 
 /**

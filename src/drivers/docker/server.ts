@@ -10,6 +10,7 @@ import { formatSize } from '../../common/units.ts'
 import { stoppedText } from '../../filesystems/stopped.ts'
 import type { VolumeDriver } from './driver.ts'
 import type { DockerVolume } from './options.ts'
+import { constantReplies, contentType } from './protocol.ts'
 
 interface PluginRequest {
   name: string
@@ -20,7 +21,6 @@ interface PluginRequest {
 
 type Handler = (request: PluginRequest) => Promise<unknown>
 
-const contentType = 'application/vnd.docker.plugins.v1+json'
 /** The methods that are about no single volume. */
 const namelessMethods = ['Plugin.Activate', 'VolumeDriver.Capabilities', 'VolumeDriver.List']
 
@@ -76,8 +76,8 @@ function handlers(driver: VolumeDriver): Record<string, Handler> {
     },
   })
   return {
-    'Plugin.Activate': async () => ({ Implements: ['VolumeDriver'] }),
-    'VolumeDriver.Capabilities': async () => ({ Capabilities: { Scope: 'global' } }),
+    'Plugin.Activate': async () => constantReplies['Plugin.Activate'],
+    'VolumeDriver.Capabilities': async () => constantReplies['VolumeDriver.Capabilities'],
     'VolumeDriver.List': async () => ({
       Volumes: await Promise.all((await driver.list()).map(describe)),
     }),

@@ -102,7 +102,7 @@ test("the unit that unlocks it forms no ordering cycle with Shoal's units", asyn
   const units = join(dir, 'units')
   mkdirSync(join(units, 'shoal.service.requires'), { recursive: true })
   writeFileSync(join(units, 'shoal-directory.service'), unit)
-  await shell(`cd ${units}; cp ${packageRoot}/systemd/*.service .
+  await shell(`cd ${units}; cp ${packageRoot}/systemd/shoal* .
     ln -s ../shoal-directory.service shoal.service.requires/`)
   const verify = () => shell(`${analyze} verify --man=no ${units}/shoal.service 2>&1 || true`)
   assert.is(await verify(), '')

@@ -67,7 +67,8 @@ const install = `echo $NAME >etc/hostname; echo "127.0.0.1 localhost $NAME" >etc
   do ln -s /dev/null etc/systemd/system/$unit; done
   systemctl --root=. --quiet disable mariadb docker.service docker.socket containerd
   sed '/^Limit[NM]/d' "$CHECKOUT/systemd/shoal.service" >etc/systemd/system/shoal.service
-  cp "$CHECKOUT/systemd/shoal-devices.service" etc/systemd/system/
+  cp -r "$CHECKOUT"/systemd/{shoal-*,docker-.scope.d} etc/systemd/system/
+  mkdir -p etc/containers/systemd; cp -r "$CHECKOUT/systemd/container.d" etc/containers/systemd/
   systemctl --root=. --quiet enable shoal
   ln -s /opt/shoal/bin/shoal usr/local/bin/shoal
   mkdir -p etc/shoal

@@ -26,10 +26,12 @@ import { Loops } from '../../../src/common/loop.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { startGraceMs } from '../../../src/drivers/docker/container-mounts.ts'
 import { VolumeDriver } from '../../../src/drivers/docker/driver.ts'
+import { type EngineVolume, podmanMountId } from '../../../src/drivers/docker/engines.ts'
 import { createPluginServer } from '../../../src/drivers/docker/server.ts'
 import { LoopVolumes, needLoopDevices } from '../../helpers/fixtures/loop-volumes.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
 import { PretendError } from '../../helpers/pretend-data.ts'
+import { until } from '../../helpers/until.ts'
 
 needLoopDevices()
 const plugin = suite('volume plugin')
@@ -41,12 +43,17 @@ let app: FastifyInstance
 let clock: SteppedClock
 let readState: () => Promise<ClusterState>
 let catchUp: () => void
+/** What the engine knows about any volume. */
+let inEngine: EngineVolume | null
+let warnings: string[]
 
 plugin.before.each(async () => {
   volumes = await LoopVolumes.start()
   clock = new SteppedClock()
   readState = async () => volumes.fixture.data.state!
   catchUp = () => undefined
+  inEngine = null
+  warnings = []
   startPlugin()
 })
 plugin.after.each(async () => {
@@ -66,6 +73,8 @@ function startPlugin(): void {
     loops: new Loops(clock, log),
     catchUp: async () => catchUp(),
     selfId: () => 1,
+    inspect: async () => inEngine,
+    recordWarning: async (_, message) => warnings.push(message),
   })
   app = createPluginServer(driver, log)
 }
@@ -441,6 +450,50 @@ plugin('a call that Docker repeats without its body fails', async () => {
 plugin('Get says whether a volume is encrypted, because an engine skips its Create', async () => {
   await create()
   assert.is((await ok('Get', { Name: 'db' })).Volume.Status.encrypted, false)
+})
+
+plugin('a plain volume is not mounted for an engine that was asked to encrypt it', async () => {
+  await create()
+  inEngine = { Options: { encrypt: 'true' } }
+  assert.match(await refused('Mount', { Name: 'db', ID: 'a' }), 'volume set db --encrypt')
+  assert.is(holder(), null)
+
+  await mount(podmanMountId)
+  await until('the finding', () => driver.findings()[0]?.code === 'docker_not_encrypted')
+  await unmount(podmanMountId)
+  assert.match(await refused('Mount', { Name: 'db', ID: podmanMountId }), 'is not encrypted')
+})
+
+plugin('other options that an engine has dropped are reported once, and stop nothing', async () => {
+  await createPlain('db', { 'docker.name': 'db' })
+  inEngine = { Options: { size: '32MiB', 'iops-max': '100' } }
+  for (const id of ['a', 'b']) {
+    await mount(id)
+    await unmount(id)
+  }
+  assert.equal(warnings, ['docker has ignored options of db: the difference is in: iops-max'])
+})
+
+plugin('a volume stays mounted for as long as Podman may count a user', async () => {
+  await create()
+  const path = await mount(podmanMountId)
+  for (inEngine of [{ MountCount: 1 }, null]) {
+    expireRequests()
+    await sweepTwice()
+    assert.ok(existsSync(path))
+  }
+  inEngine = { MountCount: 0 }
+  expireRequests()
+  await sweepTwice()
+  assert.is(holder(), null)
+})
+
+plugin('a request of Podman ends with a reboot', async () => {
+  await create()
+  execFileSync('umount', [dirname(await mount(podmanMountId))])
+  expireRequests()
+  await sweepTwice()
+  assert.is(holder(), null)
 })
 
 plugin('the option compress switches compression on', async () => {
