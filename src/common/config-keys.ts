@@ -324,6 +324,15 @@ export const configKeys = {
       'such as `vm-* backup`. Use it for the disks of virtual machines, so that the host does ' +
       'not activate their LVM volume groups or RAID arrays.',
   },
+  'device.trim_interval': {
+    kind: 'duration',
+    default: '7d',
+    min: '0s',
+    max: '365d',
+    doc:
+      'Interval at which each ext4 or XFS file system on a volume of this peer is trimmed, which ' +
+      'returns the space of deleted files to the pool. 0s disables the trims.',
+  },
   'docker.enabled': {
     kind: 'flag',
     default: true,

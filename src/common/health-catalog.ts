@@ -269,6 +269,16 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'upgrading.md#what-remains-from-earlier-releases',
     'The socket of an export from release 2.0 admits the whole group `shoal-export`, which has several members. Repeat `shoal export create` with `--user`.',
   ],
+  file_system_full: [
+    'warning',
+    'volumes.md#when-a-file-system-fills-up',
+    'A file system on a peer has less than 1 % of its space or its inodes left.',
+  ],
+  file_system_nearly_full: [
+    'warning',
+    'volumes.md#when-a-file-system-fills-up',
+    'A file system on a peer has used 85 % of its space or its inodes.',
+  ],
   file_system_stopped: [
     'error',
     'volumes.md#when-a-file-system-stops',
@@ -693,6 +703,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'notice',
     'upgrading.md#the-cluster-level',
     'This peer runs a new release, and `shoal cluster upgrade` has yet to finish. Below level 5 it is a warning.',
+  ],
+  volume_cannot_grow: [
+    'warning',
+    'volumes.md#when-a-file-system-fills-up',
+    'A volume with `--grow-to` is attached on a restricted client, which cannot resize it.',
   ],
   volume_frozen: [
     'error',

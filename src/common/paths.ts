@@ -60,6 +60,8 @@ export interface PeerPaths {
   dockerFile: string
   /** The path of the file that holds the recorded I/O, capacity and finished tasks. */
   trendsFile: string
+  /** The path of the file that holds the times of this peer's last trims. */
+  trimsFile: string
   /** The path of the file that holds the answers that the tie-breaker has given this peer. */
   tieBreakFile: string
   /** The network interface of each of this host's addresses. */
@@ -107,6 +109,7 @@ export function peerPaths(dir: string): PeerPaths {
     importDir: join(dir, 'imports'),
     dockerFile: join(dir, 'docker.json'),
     trendsFile: join(dir, 'trends.json'),
+    trimsFile: join(dir, 'trims.json'),
     tieBreakFile: join(dir, 'tie-break.json'),
     portsFile: join(dir, 'ports.json'),
     releasedFile: join(dir, 'released.json'),

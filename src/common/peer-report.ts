@@ -2,6 +2,7 @@
 // a part of the digest, and the status reads the local peer's report in the same form.
 import type { CacheFailure } from './cache-failure.ts'
 import type { DiskHealth } from './disk-health.ts'
+import type { Fill } from './fill.ts'
 import type { LoopFailure } from './loop.ts'
 import type { MachineFinding } from './machine-finding.ts'
 import type { FaultyPath } from './path-faults.ts'
@@ -76,4 +77,6 @@ export interface PeerReport {
   cache_failure?: CacheFailure
   /** What the peer has found on its machine; absent if there is nothing. */
   findings?: MachineFinding[]
+  /** The fill of the file systems that the peer has mounted, by volume ID; absent if there is none. */
+  fills?: [number, Fill][]
 }

@@ -23,6 +23,7 @@ import { ClusterPort } from '../data/cluster-port.ts'
 import type { DataEvent } from '../data/protocol.ts'
 import { driveCheckMs } from '../disk/drives.ts'
 import { findSystemd } from '../filesystems/boot-units.ts'
+import type { ReadFreeSpace } from '../services/volume/space/limits.ts'
 import { admission } from './admission.ts'
 import { listen } from './api/listener.ts'
 import { buildServices } from './api/services.ts'
@@ -52,11 +53,11 @@ import { LogRelay } from './gossip/log-relay.ts'
 import type { Gossip } from './gossip/port.ts'
 import { startLocalLoop } from './local-loop.ts'
 import { MachineWatch } from './machine-watch.ts'
+import { MountWatch } from './mounts/mount-watch.ts'
 import { ownFindings } from './own-findings.ts'
 import { PeerState } from './peer-state.ts'
 import { ProcessorWatch } from './processor-watch.ts'
 import { selfOf } from './self.ts'
-import { StoppedMounts } from './stopped-mounts.ts'
 
 /** Configuration and injected dependencies of `Control`. */
 export interface ControlInit {
@@ -101,6 +102,7 @@ export class Control {
   #services: Services | undefined
   #plugin: DockerPlugin | undefined
   #machine: MachineWatch | undefined
+  #mounts: MountWatch | undefined
   #deviceShutdown: DeviceShutdown | undefined
   #relay: LogRelay | undefined
   #saveTrends: (() => Promise<void>) | undefined
@@ -148,7 +150,7 @@ export class Control {
     const cluster = new ClusterPort(link, { clock, random, admission })
     const notices: ChangeNotices = new ChangeNotices(loops, cluster, this.peer)
     const processor = new ProcessorWatch(clock, () => readRunQueueTimes(this.#init.process.pid))
-    const watches = [processor, new StoppedMounts(cluster), new ConnectionWatch(cluster, this.peer)]
+    const watches = [processor, this.#watchMounts(cluster), new ConnectionWatch(cluster, this.peer)]
     const machineFindings = (): MachineFinding[] =>
       [this.#machine, this.#plugin, services.exports.sockets, ...watches].flatMap(
         one => one?.findings() ?? [],
@@ -159,6 +161,7 @@ export class Control {
       ...this.#init,
       grownSizes: () => services.disks.drives.grownSizes,
       machineFindings,
+      mountUsages: () => this.#mounts!.usages(),
       cluster,
       self: selfOf(config),
       peer: this.peer,
@@ -181,6 +184,14 @@ export class Control {
     )
     for (const watch of watches) watch.start(loops)
     this.#startLoops(cluster, services)
+  }
+
+  #watchMounts(cluster: ClusterPort): MountWatch {
+    const { config, paths, clock, log } = this.#init
+    const trims = { path: paths.trimsFile, intervalMs: config['device.trim_interval'] }
+    const readFreeSpace: ReadFreeSpace = state => this.#services!.capacity.freeSpace(state)
+    this.#mounts = new MountWatch({ cluster, clock, log, trims, readFreeSpace })
+    return this.#mounts
   }
 
   #startLoops(cluster: ClusterPort, services: Services): void {
@@ -210,6 +221,7 @@ export class Control {
     this.#stopFloatingServices = startFloatingServices({
       ...local,
       exports: services.exports,
+      whyFull: volumes => this.#mounts!.whyFull(volumes),
       cluster,
       peer: this.peer,
     })
@@ -231,6 +243,7 @@ export class Control {
    * daemon stops, the devices wait for the next start. Otherwise they are unmounted and removed.
    */
   async stop(reason: StopReason = 'daemon'): Promise<void> {
+    this.#mounts?.stopTrims()
     await this.#machine?.stop()
     await this.#stopFloatingServices?.()
     if (reason !== 'daemon') await this.#deviceShutdown?.unmount()
@@ -268,7 +281,9 @@ export class Control {
     const grownSizes = () => disks.drives.grownSizes
     const machineFindings = () => ownFindings(ofMachine(), paths, remote)
     const onView = () => this.#relay?.wake()
-    const feed = new GossipFeed({ ...parts, digestMs, health, machineFindings, grownSizes, onView })
+    const mountUsages = () => this.#mounts!.usages()
+    const sources = { health, machineFindings, grownSizes, mountUsages }
+    const feed = new GossipFeed({ ...parts, ...sources, digestMs, onView })
     // Until gossip knows a new member, it refuses that member's connections, so this wake is never batched.
     this.peer.onChange(() => feed.wake())
   }

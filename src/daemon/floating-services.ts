@@ -24,6 +24,8 @@ export interface FloatingServicesInit {
   cluster: ClusterPort
   devices: Devices
   exports: Exports
+  /** Returns which file system of the volumes with these IDs is full, or null. */
+  whyFull?: (volumes: readonly number[]) => string | null
   peer: PeerState
   apiSocket: string
   clock: Clock

@@ -2,7 +2,6 @@
 
 import type { PeerPaths } from '../common/paths.ts'
 import type { ClusterState } from '../data/state.ts'
-import { Grower } from '../drivers/mount/grower.ts'
 import type { ClusterLoopsInit } from './cluster-loops.ts'
 import type { ServiceMark } from './directory/crash-evidence.ts'
 import { DiskListRepair } from './directory/disk-list-repair.ts'
@@ -30,10 +29,8 @@ export function startLocalLoop(init: LocalLoopInit): void {
     addresses: registered => addressesOf(config, ports.withUnplugged(registered)),
     diskList: new DiskListRepair({ dir: paths.dir, cluster, clock, log }),
   })
-  const grower = new Grower({ listDevices: () => devices.list({ only_devices: true }), loops, log })
   const pass = async (state: ClusterState) => {
     void loops.attempt('mark the peer as in service', () => init.mark.follow(state))
-    grower.wake()
     // This waits for a quorum, which the other steps do not need.
     void loops.attempt('end the transient attachments', () =>
       services.releases.endTransientAttachments(),

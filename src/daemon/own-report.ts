@@ -2,6 +2,7 @@
 // reports of the other peers.
 import { cacheFailureOf } from '../common/cache-failure.ts'
 import type { DiskHealth } from '../common/disk-health.ts'
+import { type Fill, fillOf, type MountedUsage } from '../common/fill.ts'
 import type { Loops } from '../common/loop.ts'
 import type { MachineFinding } from '../common/machine-finding.ts'
 import { faultyPaths } from '../common/path-faults.ts'
@@ -9,7 +10,7 @@ import type { PeerReport } from '../common/peer-report.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { Observations } from '../data/presence.ts'
 import type { PathReport } from '../data/protocol.ts'
-import type { ClusterState } from '../data/state.ts'
+import type { ClusterState, VolumeRecord } from '../data/state.ts'
 import { type PeerReports, reportDisks } from '../services/cluster/peer-reports.ts'
 import type { PeerState } from './peer-state.ts'
 
@@ -23,6 +24,8 @@ export interface ReportSources {
   grownSizes?: () => Iterable<[number, number]>
   /** Returns what this peer has found on its machine. */
   machineFindings?: () => MachineFinding[]
+  /** Returns the usage of the file systems that this peer has mounted. */
+  mountUsages?: () => MountedUsage[]
 }
 
 /**
@@ -47,6 +50,7 @@ export async function readOwnReport(
   const recorded = state.disks.map(disk => [disk.id, disk.size_bytes] as const)
   const sizes = new Map([...recorded, ...(sources.grownSizes?.() ?? [])])
   const findings = sources.machineFindings?.() ?? []
+  const fills = ownFills(sources)
   return {
     ...reportDisks(disks, sizes),
     ...(health.length > 0 && { health }),
@@ -54,7 +58,12 @@ export async function readOwnReport(
     ...(path_faults.length > 0 && { path_faults }),
     ...(cache_failure && { cache_failure }),
     ...(findings.length > 0 && { findings }),
+    ...(fills.length > 0 && { fills }),
   }
+}
+
+function ownFills({ mountUsages }: ReportSources): [number, Fill][] {
+  return (mountUsages?.() ?? []).map(({ id, usage }) => [id, fillOf(usage)])
 }
 
 function hasReadings({ verdict, ...figures }: DiskHealth): boolean {
@@ -67,6 +76,15 @@ export async function readDiskReports(cluster: ClusterPort, peer: PeerState): Pr
 }
 
 type Observer = ReportSources & { peer: PeerState }
+
+/** Returns the lookup of the fill that the user of a volume has last reported. It needs no request. */
+export function observeFills(observer: Observer): (volume: VolumeRecord) => Fill | undefined {
+  const reports = observer.peer.reports({ disks: [], scrubs: [], fills: ownFills(observer) })
+  const byPeer = new Map<number, Map<number, Fill>>()
+  const fillsOn = (peer: number) =>
+    byPeer.getOrInsertComputed(peer, () => new Map(reports.of(peer)?.fills))
+  return ({ id, attachments }) => attachments.flatMap(one => fillsOn(one.peer).get(id) ?? [])[0]
+}
 
 /** Returns what is known about the peers, but not about their stores. It needs no request. */
 export function observePeers({ peer, machineFindings }: Observer): Observations {

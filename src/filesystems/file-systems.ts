@@ -4,7 +4,9 @@ import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { ShoalError } from '../common/errors.ts'
 import { isInPath } from '../common/os/program-path.ts'
+import { retry } from '../common/retry.ts'
 import { formatSize } from '../common/units.ts'
+import { interruptTrim } from './trim.ts'
 
 /** The file systems that Shoal can create. */
 export const fileSystemTypes = ['ext4', 'xfs'] as const
@@ -199,9 +201,12 @@ export async function markedDirs(): Promise<string[]> {
   return found.map(one => one.target)
 }
 
-/** Unmounts `dir`, which writes its dirty data. It fails while a process uses the mount. */
+/** Unmounts `dir`, which writes its dirty data. It fails while a process uses the mount, other than a trim. */
 export async function unmount(dir: string): Promise<void> {
-  await run('umount', [dir])
+  await run('umount', [dir]).catch(async (thrown: ShoalError) => {
+    if (thrown.code !== 'busy' || !(await interruptTrim(dir))) throw thrown
+    await retry('busy', () => run('umount', [dir]))
+  })
 }
 
 /** Grows a mounted ext4 or XFS file system to the size of its device. Other types are skipped. */

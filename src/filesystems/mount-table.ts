@@ -114,10 +114,14 @@ export async function allMounts(): Promise<MountEntry[]> {
 /** Returns the `MAJOR:MINOR` of a block device, or null if `path` is not one. */
 export async function deviceNumber(path: string): Promise<string | null> {
   const found = await stat(path, { bigint: true }).catch(() => null)
-  if (!found?.isBlockDevice()) return null
+  return found?.isBlockDevice() ? formatDeviceNumber(found.rdev) : null
+}
+
+/** Returns a `dev_t` as `MAJOR:MINOR`. */
+export function formatDeviceNumber(number: bigint): string {
   // Linux has 12 bits of major number, between the low 8 and the high 12 bits of the minor number.
-  const major = (found.rdev >> 8n) & 0xfffn
-  const minor = (found.rdev & 0xffn) | ((found.rdev >> 12n) & 0xfff00n)
+  const major = (number >> 8n) & 0xfffn
+  const minor = (number & 0xffn) | ((number >> 12n) & 0xfff00n)
   return `${major}:${minor}`
 }
 

@@ -1,7 +1,7 @@
 // The API routes that summarize volumes for the console: its tables, and the redundancy of one.
 
 import { Type } from 'typebox'
-import { RedundancySchema } from '../../services/volume/schemas.ts'
+import { FillSchema, RedundancySchema } from '../../services/volume/schemas.ts'
 import { sortKeys } from '../../services/volume/search.ts'
 import { VolumeSpaceSchema } from '../../services/volume/snapshots/schemas.ts'
 import { define } from '../route.ts'
@@ -13,6 +13,7 @@ const RowSchema = Type.Object({
   state: Type.String(),
   size: Type.Integer({ description: 'bytes' }),
   used: Nullable(Type.Integer({ description: 'bytes, as measured recently' })),
+  fill: Type.Optional(FillSchema),
   policy: Type.String(),
   protected: Type.Boolean(),
   peers: Type.Array(Type.String(), { description: 'where it is attached or exported' }),

@@ -4,6 +4,7 @@
 import type { Reply } from '../../api/contract.ts'
 import { defaults } from '../../common/defaults.ts'
 import { parseErasureCode } from '../../common/erasure-code.ts'
+import { describeFill, formatFill } from '../../common/fill.ts'
 import { formatLimits, type IoLimits } from '../../common/io-limits.ts'
 import { formatLabels } from '../../common/labels.ts'
 import { type Column, renderTable } from '../../common/text/table.ts'
@@ -41,6 +42,7 @@ export function volumeColumns(isExact: boolean): Column<Volume>[] {
     { header: 'labels', value: row => formatLabels(row.labels) || '-', isWide: true },
     { header: 'parent', value: row => row.parent?.snapshot ?? '-', isWide: true },
     { header: 'expires', value: row => formatTime(row.expires_at ?? null), isWide: true },
+    { header: 'fill', value: row => formatFill(row.fill), align: 'right' },
   ]
 }
 
@@ -75,6 +77,7 @@ export function formatVolume(volume: Volume & Measurements): string {
     ...spaceFields(volume),
     ...compressionFields(volume),
     ['on disks', formatUsed(volume.stored, volume)],
+    ...fileSystemFields(volume),
     ['policy', formatVolumePolicy(volume)],
     ['redundancy', volume.redundancy],
     ['state', volume.state],
@@ -99,6 +102,12 @@ export function formatVolume(volume: Volume & Measurements): string {
     ...Object.entries(volume.labels).map(([key, value]) => ['label', `${key}=${value}`] as const),
     ['created', volume.created_at],
   ])
+}
+
+function fileSystemFields({ fill, settings }: Volume): [string, string][] {
+  const fields: [string, string][] = fill ? [['file system', describeFill(fill)]] : []
+  if (settings.grow_to) fields.push(['grows to', formatSizeCell(settings.grow_to, false)])
+  return fields
 }
 
 function spaceFields({ space, snapshots }: Volume & Measurements): [string, string][] {

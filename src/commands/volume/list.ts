@@ -22,7 +22,8 @@ export default class VolumeList extends ShoalCommand {
   static override summary = 'List volumes'
   static override description =
     'USED is the data that a volume and its snapshots store, without redundancy. It is approximate ' +
-    'while replicas are unavailable or being moved, and a dash if it was not measured within 3 s.'
+    'while replicas are unavailable or being moved, and a dash if it was not measured within 3 s. ' +
+    'FILL is the used part of its mounted file system: of the space or the inodes, whichever is higher.'
   static override examples = [
     '<%= config.bin %> volume list',
     '<%= config.bin %> volume list -Hp -o wide',

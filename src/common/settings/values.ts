@@ -81,6 +81,9 @@ function limit(
 /** The type of a setting that limits a count. Null means no limit. */
 export const countLimit = limit('COUNT', '5000', Number, value => value)
 
+/** The type of a setting that limits a size in bytes. Null means no limit. */
+export const sizeLimit = limit('SIZE', '100GiB', parseSize, formatExactSize)
+
 /** The type of a setting that limits a rate in bytes per second. Null means no limit. */
 export const rateLimit = limit(
   'SIZE',

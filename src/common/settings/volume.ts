@@ -2,7 +2,7 @@
 // derive theirs from this table (CONTRIBUTING.md, "Adding a setting").
 import { defaults } from '../defaults.ts'
 import { type SettingTable, setting, type ValuesOf } from './table.ts'
-import { countLimit, onOrOff, rateLimit, spaceLimit, wholeNumber } from './values.ts'
+import { countLimit, onOrOff, rateLimit, sizeLimit, spaceLimit, wholeNumber } from './values.ts'
 
 /**
  * The table of the settings of a volume. They are applied in this order, so those that the cluster
@@ -42,6 +42,11 @@ export const volumeSettings = {
     default: false,
     label: 'Activate LVM and RAID',
     help: 'let a peer that attaches it activate its LVM volume groups and RAID arrays',
+  }),
+  grow_to: setting(sizeLimit, {
+    default: null,
+    label: 'Grow automatically to',
+    help: 'grow by itself up to this size when its mounted ext4 or XFS file system fills up',
   }),
   iops_max: setting(countLimit, {
     default: null,

@@ -2,8 +2,8 @@
 // metrics and appends those of the data process.
 
 import type { DiskHealth } from '../../common/disk-health.ts'
+import type { MountedUsage, Usage } from '../../common/fill.ts'
 import { gauge } from '../../common/text/prometheus.ts'
-import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { TimeReport } from '../../data/protocol.ts'
 import { type ClusterState, peerName } from '../../data/state.ts'
 import type { DiskHealthMonitor } from '../../disk/health-monitor.ts'
@@ -11,6 +11,7 @@ import type { StatusView } from '../../services/cluster/health/status.ts'
 import { coveredCodes, plannedCodes } from '../../services/monitoring/alerts/changes.ts'
 import type { SpaceWatch } from '../../services/volume/space/watch.ts'
 import { volumeViews } from '../../services/volume/volume-view.ts'
+import type { ReportSources } from '../own-report.ts'
 import type { PeerState } from '../peer-state.ts'
 import { clusterLines, spaceLines } from './cluster-metrics.ts'
 import { serviceLines } from './service-metrics.ts'
@@ -31,8 +32,7 @@ const volumeValues = {
 
 /** Returns the metrics text. Metrics whose source is unavailable are omitted. */
 export async function controlMetrics(
-  cluster: ClusterPort,
-  peer: PeerState,
+  { cluster, peer, mountUsages }: ReportSources & { peer: PeerState },
   version: string,
   status: () => Promise<StatusView>,
   diskHealth: DiskHealthMonitor,
@@ -52,6 +52,7 @@ export async function controlMetrics(
     '# TYPE shoal_control_resident_bytes gauge',
     `shoal_control_resident_bytes ${process.memoryUsage.rss()}`,
     ...smartLines([...diskHealth.readings()]),
+    ...fileSystemLines(mountUsages?.() ?? []),
   ]
   // Each request would outlast the scrape.
   if (peer.isHung) return `${lines.join('\n')}\n`
@@ -94,6 +95,24 @@ function volumeLines(state: ClusterState, peer: PeerState): string[] {
     '# TYPE shoal_volume_health gauge',
     ...views.map(one => `shoal_volume_health{volume="${one.name}"} ${volumeValues[one.state]}`),
   ]
+}
+
+const usageGauges: [name: string, help: string, field: keyof Usage][] = [
+  ['shoal_file_system_used_bytes', 'Used space of the file system on a volume.', 'usedBytes'],
+  ['shoal_file_system_free_bytes', 'Space that programs can still use in it.', 'freeBytes'],
+  ['shoal_file_system_used_inodes', 'Used inodes of the file system on a volume.', 'usedInodes'],
+  ['shoal_file_system_free_inodes', 'Inodes that programs can still use in it.', 'freeInodes'],
+]
+
+/** Returns the Prometheus metrics about the file systems that this peer has mounted. */
+function fileSystemLines(mounts: readonly MountedUsage[]): string[] {
+  return usageGauges.flatMap(([name, help, field]) =>
+    gauge(
+      name,
+      help,
+      mounts.map(({ volume, usage }) => [{ volume }, usage[field]]),
+    ),
+  )
 }
 
 function recycleBinLines(state: ClusterState): string[] {

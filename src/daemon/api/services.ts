@@ -103,7 +103,7 @@ import { DataProcess } from '../data-process/process.ts'
 import { diskListFault, listedDiskAt } from '../directory/disk-list.ts'
 import { keepKey } from '../directory/unused-key.ts'
 import type { Gossip } from '../gossip/port.ts'
-import { observePeers, readDiskReports, readObservations } from '../own-report.ts'
+import { observeFills, observePeers, readDiskReports, readObservations } from '../own-report.ts'
 import type { PeerState } from '../peer-state.ts'
 import { apiListen, apiNames } from '../self.ts'
 import { LocalUsers } from './local-users.ts'
@@ -150,7 +150,7 @@ export function buildServices(init: ServicesInit): Services {
   const presenceOf: PresenceOf = id => peer.presenceOf(id)
   const versions = () => ({ control: version, data: peer.dataVersion, protocol: protocolMax })
   const capacity = new Capacity(cluster, { spaces, seen, usage })
-  const volumes = new Volumes(cluster, seen, presenceOf, usage)
+  const volumes = new Volumes(cluster, seen, presenceOf, usage, () => observeFills(init))
   const { snapshots, ...space } = spaceServices(init, capacity)
   const transfer = transferServices(init, { volumes, snapshots, capacity, history: access.history })
   const members = memberServices(init)
@@ -191,7 +191,7 @@ export function buildServices(init: ServicesInit): Services {
     map: async () => topologyMap(await cluster.state()),
     events: query => readEvents(cluster, query),
     slow: limit => cluster.data.request('slow.list', { limit }),
-    metrics: () => controlMetrics(cluster, peer, version, status, diskHealth, space.spaceWatch),
+    metrics: () => controlMetrics(init, version, status, diskHealth, space.spaceWatch),
     versions,
     settings: init.settings,
     cluster,
@@ -361,6 +361,7 @@ function monitoringServices(
       clock,
       presenceOf: id => peer.presenceOf(id),
       measure: usage,
+      readFills: () => observeFills(init),
       recentIo: () => stats.recent(),
     }),
   }

@@ -4,6 +4,7 @@
 
 import type { CacheFailure } from '../../common/cache-failure.ts'
 import { type DiskHealth, verdicts } from '../../common/disk-health.ts'
+import type { Fill } from '../../common/fill.ts'
 import type { LoopFailure } from '../../common/loop.ts'
 import type { MachineFinding } from '../../common/machine-finding.ts'
 import { type FaultyPath, pathFaultKinds } from '../../common/path-faults.ts'
@@ -67,6 +68,8 @@ const pathFaultsMax = 64
 /** Encoded size of a finding: its severity, its code and two texts. */
 const findingBytesMax = 2 + codeBytesMax + 2 * (2 + messageBytesMax)
 const findingsMax = 16
+/** Encoded size of the fill of a file system: its volume and two percentages. */
+const fillBytes = 8 + 2
 const severities = ['info', 'warn', 'error'] as const
 
 /** Returns the wire number of a record kind. */
@@ -125,22 +128,41 @@ function writeDigest(out: ByteWriter, body: DigestBody): void {
   for (const disk of disks) out.u8(disk.queue ?? 0)
   writeScrubs(out, body.scrubs)
   const { health = [], failures = [], path_faults = [], cache_failure, findings = [] } = body
+  const { fills = [] } = body
   // A section is written if it, or one that follows it, has any content.
-  const needsCache = cache_failure !== undefined || findings.length > 0
+  const needsFindings = findings.length > 0 || fills.length > 0
+  const needsCache = cache_failure !== undefined || needsFindings
   const needsPaths = path_faults.length > 0 || needsCache
   const needsFailures = failures.length > 0 || needsPaths
   if (health.length > 0 || needsFailures) writeHealth(out, health)
   if (needsFailures) writeFailures(out, failures)
   if (needsPaths) writePathFaults(out, path_faults)
   if (needsCache) writeCacheFailure(out, cache_failure ?? { path: '', reason: '' })
-  if (findings.length > 0) writeFindings(out, findings)
+  const hasFindings = needsFindings && writeFindings(out, findings)
+  if (hasFindings && fills.length > 0) writeFills(out, fills)
 }
 
-/** Writes as many findings as fit in the record, the errors first. */
-function writeFindings(out: ByteWriter, all: readonly MachineFinding[]): void {
+/** Writes as many fills as fit in the record, the fullest first. */
+function writeFills(out: ByteWriter, all: readonly [number, Fill][]): void {
+  const room = Math.floor((recordBytesMax - envelopeBytes - out.length - 2) / fillBytes)
+  if (room <= 0) return
+  const fills = all.toSorted(([, a], [, b]) => b.space_percent - a.space_percent).slice(0, room)
+  out.u16(fills.length)
+  for (const [volume, fill] of fills) out.u64(volume).u8(fill.space_percent).u8(fill.inode_percent)
+}
+
+function readFills(from: ByteReader): [number, Fill][] {
+  return Array.from({ length: from.u16() }, () => [
+    from.u64(),
+    { space_percent: from.u8(), inode_percent: from.u8() },
+  ])
+}
+
+/** Writes as many findings as fit, the errors first. Returns false if it has written nothing. */
+function writeFindings(out: ByteWriter, all: readonly MachineFinding[]): boolean {
   const hasRoom = (bytes: number) => recordBytesMax - envelopeBytes - out.length >= bytes
   // With less room, the sections that precede this one may have been left out.
-  if (!hasRoom(1 + findingBytesMax)) return
+  if (!hasRoom(1 + findingBytesMax)) return false
   const rank = (finding: MachineFinding) => severities.indexOf(finding.health)
   const fitting: MachineFinding[] = []
   let bytes = 1
@@ -155,6 +177,7 @@ function writeFindings(out: ByteWriter, all: readonly MachineFinding[]): void {
     out.u8(rank(finding) + 1).text(finding.code, codeBytesMax)
     out.text(finding.message, messageBytesMax).text(finding.next, messageBytesMax)
   }
+  return true
 }
 
 function readFindings(from: ByteReader): MachineFinding[] {
@@ -289,6 +312,7 @@ function readDigest(from: ByteReader): DigestBody {
   const path_faults = from.left > 0 ? readPathFaults(from) : []
   const cache_failure = from.left > 0 ? readCacheFailure(from) : undefined
   const findings = from.left > 0 ? readFindings(from) : []
+  const fills = from.left > 0 ? readFills(from) : []
   const times = { sent_at_ms, map_epoch, load_percent }
   return {
     kind: 'digest',
@@ -303,6 +327,7 @@ function readDigest(from: ByteReader): DigestBody {
     ...(path_faults.length > 0 && { path_faults }),
     ...(cache_failure?.path ? { cache_failure } : {}),
     ...(findings.length > 0 && { findings }),
+    ...(fills.length > 0 && { fills }),
   }
 }
 

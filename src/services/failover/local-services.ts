@@ -101,6 +101,8 @@ export interface LocalServicesInit {
   exports: Exports
   selfId: () => number | null
   mounter: VolumeMounter
+  /** Returns which file system of the volumes with these IDs is full, or null. */
+  whyFull?: (volumes: readonly number[]) => string | null
   holdMs: number
   clock: Clock
   log: Log

@@ -13,6 +13,16 @@ import {
 import { volumeSettings } from '../../common/settings/volume.ts'
 import { absenceCauses } from './redundancy.ts'
 
+/** The schema of `Fill`. */
+export const FillSchema = Model(
+  'Fill',
+  { space_percent: Type.Integer(), inode_percent: Type.Integer() },
+  {
+    description:
+      'the used part of its ext4 or XFS file system; absent unless a peer has mounted that',
+  },
+)
+
 /** The schema of `BenchView`. */
 export const BenchSchema = Type.Object({
   requests: Type.Integer(),
@@ -259,6 +269,7 @@ export const VolumeSchema = Model('Volume', {
     Type.Integer({ description: 'bytes on the disks, with all replicas or parity' }),
   ),
   logical: Nullable(Type.Integer({ description: '`used` before compression' })),
+  fill: Type.Optional(FillSchema),
   used_is_estimate: Type.Boolean({
     description:
       'some replicas could not be counted because they are offline, being rebuilt or moving',

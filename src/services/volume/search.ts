@@ -16,7 +16,7 @@ import type { Used } from '../cluster/capacity/used-space.ts'
 import type { StatsView } from '../cluster/stats/stats-view.ts'
 import type { PresenceOf } from '../cluster/views.ts'
 import type { MeasureVolumes } from './usage.ts'
-import { type StateOf, type VolumeView, volumeStates } from './volume-view.ts'
+import { type ReadFills, type StateOf, type VolumeView, volumeStates } from './volume-view.ts'
 
 /** The columns by which the volumes can be sorted. */
 export const sortKeys = [
@@ -45,7 +45,8 @@ export interface SearchQuery {
 }
 
 /** One line of the result. Sizes are bytes, and the I/O is null unless the volume is in use. */
-export interface VolumeRow extends Pick<VolumeView, 'name' | 'state' | 'size' | 'used' | 'policy'> {
+export interface VolumeRow
+  extends Pick<VolumeView, 'name' | 'state' | 'size' | 'used' | 'fill' | 'policy'> {
   id: number
   protected: boolean
   peers: string[]
@@ -62,6 +63,7 @@ export interface VolumeSearchInit {
   clock: Clock
   presenceOf: PresenceOf
   measure: MeasureVolumes
+  readFills: ReadFills
   recentIo: () => Promise<StatsView>
 }
 
@@ -104,10 +106,11 @@ export class VolumeSearch {
     const rowOf = (record: VolumeRecord) => this.#rowOf(state, record, stateOf(record), io)
     const page = inOrder(matches, query, rowOf).slice(query.offset, query.offset + query.limit)
     await this.#briefly(this.#measure(state, page))
+    const fillOf = this.#init.readFills()
     return {
       matches: matches.length,
       unmeasured: matches.filter(one => hasData(one) && !this.#usage.has(one.id)).length,
-      volumes: page.map(rowOf),
+      volumes: page.map((one): VolumeRow => ({ ...rowOf(one), fill: fillOf(one) })),
     }
   }
 

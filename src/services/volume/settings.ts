@@ -10,15 +10,22 @@ import { flagName, givenSettings } from '../../common/settings/table.ts'
 import { type VolumeSettings, volumeSettings } from '../../common/settings/volume.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Command } from '../../data/command.ts'
+import { requireLevel } from '../../data/level.ts'
 import {
   type ClusterState,
   isCompressed,
   isEncrypted,
+  peerName,
   policyById,
   type VolumeRecord,
 } from '../../data/state.ts'
 import { type Commit, createdId, createdIds, type Decide } from '../../data/transaction.ts'
 import { activations } from '../../state/documents/activations.ts'
+import {
+  growthLimitOf,
+  growthLimits,
+  restrictedUserOf,
+} from '../../state/documents/growth-limits.ts'
 import { volumeWithId } from '../../state/lookups.ts'
 import { SettingStore } from '../../state/setting-store.ts'
 import { volumeSpaceLimits } from '../cluster/capacity/space-limits.ts'
@@ -59,6 +66,13 @@ export const volumeStore = new SettingStore<VolumeRecord, typeof volumeSettings>
     read: ({ id }, state) => activations.get(state, `${id}`)?.activate ?? false,
     write: (id, all, state) =>
       activations.patch(state, `${id}`, { activate: all.activate || null }, id),
+  },
+  grow_to: {
+    read: ({ id }, state) => growthLimitOf(state, id),
+    write: (id, { grow_to }, state) => {
+      if (grow_to !== null) requireLevel(state, 6, 'a volume that grows by itself')
+      return growthLimits.patch(state, `${id}`, { grow_to }, id)
+    },
   },
   iops_max: { read: volume => volume.limits.iops_max, write: writeIoLimits },
   bandwidth_max: { read: volume => volume.limits.bandwidth_max, write: writeIoLimits },
@@ -101,7 +115,17 @@ export function planSettings(
   const { compress, thick = is_thick, shared } = wanted
   checkCompressible({ compress, thick, encrypt: isEncrypted(volume) })
   if (shared !== undefined) checkSharing(state, volume, shared)
+  if (wanted.grow_to) refuseRestrictedGrowth(state, volume)
   return volumeStore.change(state, volume, wanted)
+}
+
+function refuseRestrictedGrowth(state: ClusterState, volume: VolumeRecord): void {
+  const client = restrictedUserOf(state, volume)
+  if (client === undefined) return
+  throw new ShoalError('refused', `${volume.name} cannot grow by itself`, {
+    why: `it is attached on ${peerName(state, client)}, and a restricted client cannot resize a volume`,
+    next: `shoal volume resize ${volume.name} SIZE`,
+  })
 }
 
 /** A volume that is about to be created. `own` are the limits that a clone gets from its source. */

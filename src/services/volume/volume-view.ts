@@ -3,6 +3,7 @@
 // by the metrics.
 
 import type { Static } from 'typebox'
+import type { Fill } from '../../common/fill.ts'
 import { limitsInForce } from '../../common/io-limits.ts'
 import type { DataMethods } from '../../data/protocol.ts'
 import type { IscsiTarget } from '../../data/state.ts'
@@ -55,6 +56,9 @@ export type VolumeView = Static<typeof VolumeSchema>
 
 /** The use of a volume by one peer. */
 export type AttachmentView = Static<typeof AttachmentSchema>
+
+/** Returns a lookup of the fill of volumes' file systems, as their peers have last reported it. */
+export type ReadFills = () => (volume: VolumeRecord) => Fill | undefined
 
 /** An export as the API shows it. `uri` is the address for its clients. */
 export interface ExportView {

@@ -68,7 +68,13 @@ import { checkNewSettings, createVolumes, planSettings } from './settings.ts'
 import { type FenceRequest, fence } from './sharing.ts'
 import { measureSpace, type VolumeSpace } from './snapshots/exclusive-space.ts'
 import { type MeasureVolumes, usageOf } from './usage.ts'
-import { measuredUsage, type VolumeView, volumeView, volumeViews } from './volume-view.ts'
+import {
+  measuredUsage,
+  type ReadFills,
+  type VolumeView,
+  volumeView,
+  volumeViews,
+} from './volume-view.ts'
 
 const sizeBytesMax = 2 ** 46
 
@@ -104,17 +110,20 @@ export class Volumes {
   readonly #absences: AbsenceCheck
   readonly #presenceOf: PresenceOf
   readonly #measure: MeasureVolumes
+  readonly #readFills: ReadFills
 
   constructor(
     cluster: ClusterPort,
     seen: () => Promise<Observations>,
     presenceOf: PresenceOf,
     measure: MeasureVolumes,
+    readFills: ReadFills,
   ) {
     this.#cluster = cluster
     this.#absences = new AbsenceCheck(cluster, seen)
     this.#presenceOf = presenceOf
     this.#measure = measure
+    this.#readFills = readFills
   }
 
   /** Lists volumes by ID, without the recycle bin. `active` also omits those that were purged. */
@@ -123,7 +132,9 @@ export class Volumes {
     const all = state.volumes.filter(one => (query.active ? isActive(one) : !one.recycled))
     const page = selectPage(all, query)
     const usage = await this.#measure(state, query.usage === false ? [] : page.filter(hasData))
-    return volumeViews(state, this.#presenceOf, usage, page)
+    const fillOf = this.#readFills()
+    const views = volumeViews(state, this.#presenceOf, usage, page)
+    return views.map((view, at) => ({ ...view, fill: fillOf(page[at]!) }))
   }
 
   async show(name: string, isMeasured = true): Promise<VolumeView> {
@@ -134,7 +145,8 @@ export class Volumes {
   /** Describes a volume as it was in a state, such as the one that a change has left. */
   async view({ state, volume }: VolumeInState, isMeasured = true): Promise<VolumeView> {
     const usage = isMeasured ? await usageOf(this.#cluster.data, volume.id) : null
-    return volumeView(state, volume, usage && measuredUsage(state, volume, usage), this.#presenceOf)
+    const used = usage && measuredUsage(state, volume, usage)
+    return { ...volumeView(state, volume, used, this.#presenceOf), fill: this.#readFills()(volume) }
   }
 
   /**

@@ -88,16 +88,16 @@ test('a file system that hides the volume is removed', async () => {
 test('a full file system is reported, also as the cause of a failure', async () => {
   const [owner] = await pair.settle()
   const first = await mainPid(owner)
-  const untilFinding = (code: string) =>
+  const untilFinding = (code: string, text: RegExp) =>
     pair.until(code, async () => {
       const found = (await pair.status(owner)).reasons.find(one => one.code === code)
-      assert.match(`${found?.message}`, /db is running out of space .*volume resize db/)
+      assert.match(`${found?.message}`, text)
     })
   await owner.run('! dd if=/dev/zero of=/srv/app/filler bs=1M 2>&1')
-  await untilFinding('service_degraded')
+  await untilFinding('file_system_full', /db has used \d+% of its space/)
   assert.is(await mainPid(owner), first)
   await owner.run('shoal service set db --unsupervised 1h; systemctl stop app')
-  await untilFinding('service_down')
+  await untilFinding('service_down', /db is running out of space .*volume resize db/)
   await owner.run('rm /srv/app/filler; shoal service set db --supervised')
   assert.is((await pair.settle())[0], owner)
 })

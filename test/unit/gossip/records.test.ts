@@ -76,6 +76,17 @@ records('a digest carries as many findings as fit, the errors first', () => {
   assert.equal([findings!.length, findings![0]], [8, error])
 })
 
+records('a digest carries as many fills as fit, the fullest first', () => {
+  const sent = (more: Partial<DigestBody>) =>
+    decode(encodeRecord(clusterId, origin, digestOf(1, more), sign)).body as DigestBody
+  const fills = (count: number): DigestBody['fills'] =>
+    Array.from({ length: count }, (_, id) => [id, { space_percent: id % 101, inode_percent: 7 }])
+  assert.equal(sent({ fills: fills(1) }), digestOf(1, { fills: fills(1) }))
+  const fitting = sent({ fills: fills(5_000) }).fills!
+  assert.ok(fitting.length > 1_000 && fitting.length < 5_000)
+  assert.is(fitting[0]![1].space_percent, 100)
+})
+
 records('a digest that lacks any of its fields is rejected', () => {
   const bytes = encodeRecord(clusterId, origin, bodies[1]!, sign)
   const body = bytes.subarray(48, bytes.length - 64)

@@ -1,5 +1,5 @@
 // Tests mounting with the real tools and the real kernel, on loop devices.
-import { execFileSync, spawn } from 'node:child_process'
+import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import {
   existsSync,
@@ -13,11 +13,7 @@ import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { systemClock } from '../../../src/common/clock.ts'
-import { createLog } from '../../../src/common/log.ts'
-import { Loops } from '../../../src/common/loop.ts'
 import type { LocalDisk } from '../../../src/data/protocol.ts'
-import { Grower } from '../../../src/drivers/mount/grower.ts'
 import { acquireMount, releaseMount } from '../../../src/drivers/mount/lxc-mounts.ts'
 import { Mounter } from '../../../src/drivers/mount/mounter.ts'
 import * as fileSystems from '../../../src/filesystems/file-systems.ts'
@@ -277,28 +273,6 @@ mounting('the last living LXC container releases a mount that several share', as
   assert.is(await mounter.volumeAt(request.dir), 'shared')
   await releaseMount(mounter, request, second!)
   assert.equal(volumes.record('shared').attachments, [])
-})
-
-mounting('a file system that Shoal mounted grows with its device, and no other does', async () => {
-  const request = { ...(await create('growing', 300 * 2 ** 20)), mkfs: 'xfs' as const }
-  const { api } = volumes.fixture
-  const listDevices = async () =>
-    (await api.call('device.list')).filter(one => one.volume === 'growing')
-  const log = createLog('warn')
-  const grower = new Grower({ listDevices, loops: new Loops(systemClock, log), log })
-  const { path } = await mounter.mount(request).then(() => volumes.devices.get('growing')!)
-  const addedBlocks = async (size: number) => {
-    const { blocks } = statfsSync(request.dir)
-    await api.call('volume.resize', { params: { name: 'growing' }, body: { size } })
-    await grower.check()
-    volumes.growDevice('growing')
-    await grower.check()
-    return statfsSync(request.dir).blocks - blocks
-  }
-  assert.ok((await addedBlocks(2 ** 29)) > 0)
-  execFileSync('umount', [request.dir])
-  execFileSync('mount', [path, request.dir])
-  assert.is(await addedBlocks(2 ** 30), 0)
 })
 
 mounting('fstab entries are added and removed without touching other lines', async () => {

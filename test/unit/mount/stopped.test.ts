@@ -6,7 +6,9 @@ import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { StoppedMounts } from '../../../src/daemon/stopped-mounts.ts'
+import { systemClock } from '../../../src/common/clock.ts'
+import { createLog } from '../../../src/common/log.ts'
+import { MountWatch } from '../../../src/daemon/mounts/mount-watch.ts'
 import { accessModes } from '../../../src/drivers/csi/messages.ts'
 import { NodeService } from '../../../src/drivers/csi/node-service.ts'
 import { Mounter } from '../../../src/drivers/mount/mounter.ts'
@@ -57,8 +59,18 @@ function assertWorks(dir: string): void {
 test('a stopped ext4 is reported, keeps its journal in a full pool, and is checked afterwards', async () => {
   const request = await create('full')
   const pool = poolFor('full')
-  const watch = new StoppedMounts(volumes.fixture.cluster)
-  const findings = () => watch.check().then(() => watch.findings().map(one => one.code))
+  const watch = new MountWatch({
+    cluster: volumes.fixture.cluster,
+    clock: systemClock,
+    log: createLog('warn'),
+    trims: { path: '', intervalMs: 0 },
+    readFreeSpace: async () => new Map(),
+  })
+  const findings = async () => {
+    await watch.check()
+    await watch.settled()
+    return watch.findings().map(one => one.code)
+  }
   await mounter.mount(request)
   assert.equal(await findings(), [])
   pool.fill(request.dir)

@@ -2,6 +2,7 @@
 
 import type { Reply } from '../../../api/contract.ts'
 import { formatInterval } from '../../../common/duration.ts'
+import { describeFill } from '../../../common/fill.ts'
 import { formatLimits } from '../../../common/io-limits.ts'
 import { explainDelay } from '../../../common/text/delay.ts'
 import * as branches from '../actions/branches.tsx'
@@ -132,6 +133,7 @@ function Properties({ volume }: { volume: Volume }) {
   const facts = {
     Size: show.size(volume.size),
     Used: orDash(volume.used, space),
+    'File system': volume.fill && describeFill(volume.fill),
     'Live data': hasParts ? part(parts.live) : false,
     'Only in snapshots': hasParts ? part(parts.snapshots) : false,
     'Being freed': parts?.freeing ? part(parts.freeing) : false,

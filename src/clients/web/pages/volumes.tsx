@@ -3,6 +3,7 @@
 
 import { useState } from 'preact/hooks'
 import type { Contract, Reply } from '../../../api/contract.ts'
+import { formatFill } from '../../../common/fill.ts'
 import { resetClones } from '../actions/branches.tsx'
 import { ActionButtons } from '../actions/dialog.tsx'
 import { takeSnapshots } from '../actions/snapshots.tsx'
@@ -35,6 +36,7 @@ export function VolumeLink({ name, state }: Pick<Row, 'name' | 'state'>) {
 const sizeColumns: Column<Row>[] = [
   { header: 'Size', class: 'number wide', sort: 'size', cell: row => show.size(row.size) },
   { header: 'Used', class: 'number', sort: 'used', cell: row => orDash(row.used, show.size) },
+  { header: 'Fill', class: 'number wide', cell: row => orDash(row.fill, formatFill) },
 ]
 
 const volumeColumns: Column<Row>[] = [

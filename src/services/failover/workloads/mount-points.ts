@@ -14,7 +14,6 @@ import { mountAt, ownMounts } from '../../../filesystems/mount-table.ts'
 import { pidsUsingMount } from '../../../filesystems/mount-users.ts'
 import type { VolumeMounter } from '../../../filesystems/volume-mounter.ts'
 import { whyStopped } from '../servers/share-volume.ts'
-import type { MountedVolume } from './fullness.ts'
 import type { WorkloadSpec } from './workload-server.ts'
 
 /** What the mount table and df(1) show as the source of a scratch file system. */
@@ -55,11 +54,6 @@ export class MountPoints {
       return dir === null ? [] : [{ id, name, dir, mounted, covered }]
     })
     this.dirs = this.#all.map(one => one.dir)
-  }
-
-  /** The volumes that have a mount point. */
-  get volumes(): readonly MountedVolume[] {
-    return this.#all
   }
 
   /** Whether `mount` has succeeded for every volume. It is true for a workload without mount points. */

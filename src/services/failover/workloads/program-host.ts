@@ -21,7 +21,6 @@ import { FloatingAddress } from '../servers/floating-address.ts'
 import { hasSpace } from '../servers/share-volume.ts'
 import type { Observation } from '../supervisor.ts'
 import { probeCommand, whyForbidden, whyProbeForbidden } from './allow-list.ts'
-import { Fullness } from './fullness.ts'
 import { Guard } from './guard.ts'
 import { MountPoints } from './mount-points.ts'
 import { PackageLocks } from './packages.ts'
@@ -71,7 +70,6 @@ export class ProgramHost implements WorkloadHost {
   readonly #addresses: FloatingAddress[]
   readonly #mounts: MountPoints
   readonly #probe: Probe
-  readonly #fullness: Fullness
   readonly #packages: PackageLocks
   #definition: Definition | undefined
   /** The result of the last inspection; undefined before the first. */
@@ -101,7 +99,6 @@ export class ProgramHost implements WorkloadHost {
     this.#addresses = addressesOf(spec).map(one => new FloatingAddress(one, clock))
     this.#mounts = new MountPoints(spec, runDir)
     this.#probe = new Probe(this.#mounts.dirs, holdMs, clock)
-    this.#fullness = new Fullness(this.#mounts.volumes, holdMs / 2, clock)
     this.#packages = new PackageLocks(clock)
   }
 
@@ -193,10 +190,6 @@ export class ProgramHost implements WorkloadHost {
 
   whyImpaired(): Promise<string | null> {
     return this.#mounts.whyImpaired()
-  }
-
-  whyFull(): string | null {
-    return this.#fullness.whyFull()
   }
 
   isRepairable(): Promise<boolean> {

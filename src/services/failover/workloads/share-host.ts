@@ -33,7 +33,6 @@ import { requestedCheck, ShareMaintenance } from '../servers/share-maintenance.t
 import { hasSpace, ShareVolume } from '../servers/share-volume.ts'
 import { socketsOn } from '../sockets.ts'
 import type { Observation } from '../supervisor.ts'
-import { Fullness } from './fullness.ts'
 import { Guard } from './guard.ts'
 import type { RunState, WorkloadHost } from './workload-server.ts'
 
@@ -75,7 +74,6 @@ export class ShareHost implements WorkloadHost {
   readonly #volume: ShareVolume
   readonly #maintenance: ShareMaintenance
   readonly #probe: Probe
-  readonly #fullness: Fullness
   /** When the server was started, until it listens; null afterwards. */
   #startedMs: number | null
   /** Why the present server is useless although it listens, or null. */
@@ -95,7 +93,6 @@ export class ShareHost implements WorkloadHost {
     const logPath = join(logDir, `fsck-${name}.log`)
     this.#maintenance = new ShareMaintenance({ ...init, name, mountPoint, logPath })
     this.#probe = new Probe([mountPoint], holdMs, clock)
-    this.#fullness = new Fullness([{ name, dir: mountPoint }], holdMs / 2, clock)
     this.#startedMs = clock.monotonicMs()
   }
 
@@ -121,10 +118,6 @@ export class ShareHost implements WorkloadHost {
 
   whyImpaired(): Promise<string | null> {
     return this.#volume.whyImpaired()
-  }
-
-  whyFull(): string | null {
-    return this.#fullness.whyFull()
   }
 
   isRepairable(): Promise<boolean> {

@@ -49,8 +49,6 @@ export interface WorkloadHost
   readonly profile?: Profile | null
   /** Applies the current settings to a workload that is `running`. It may kill it, for a restart. */
   follow?(context: ServiceContext): Promise<void>
-  /** Returns which file system is full, with the remedy, or null. The volumes must be mounted. */
-  whyFull?(): string | null
   /** Returns the last known health of a workload that is `running` or has `exited`. */
   observe(probe: string | undefined): Observation
   /** Attaches all volumes, which fences a holder whose lease is over. */
@@ -77,6 +75,8 @@ export interface WorkloadServerInit {
   identity: string
   spec: WorkloadSpec
   host: WorkloadHost
+  /** Returns which file system of the volumes with these IDs is full, or null (rule W10). */
+  whyFull?: (volumes: readonly number[]) => string | null
   cluster: ClusterPort
   selfId: () => number | null
   holdMs: number
@@ -108,8 +108,6 @@ export class WorkloadServer implements Server {
   #fault: ShoalError | null = null
   /** Why the workload has last been found not to work; null while it works. */
   #trouble: string | null = null
-  /** Which of its mounted file systems is full, or null (rule W10). */
-  #fullness: string | null = null
   /** The probe with which it has last been judged. */
   #probe: string | undefined
   /** A failed start that the record does not have yet. */
@@ -129,7 +127,7 @@ export class WorkloadServer implements Server {
   }
 
   whyLimited(): string | null {
-    return this.#fullness ?? this.#init.host.whyLimited?.() ?? null
+    return this.#init.host.whyLimited?.() ?? null
   }
 
   whyWaiting(): string | null {
@@ -273,7 +271,6 @@ export class WorkloadServer implements Server {
     const { host, clock, holdMs } = this.#init
     const { state } = host
     if (this.#fault) throw this.#fault
-    this.#fullness = host.whyFull?.() ?? null
     if (clock.monotonicMs() >= this.#permittedUntilMs) return false
     if (state === 'stopped') {
       this.#isRestarting = false
@@ -309,7 +306,8 @@ export class WorkloadServer implements Server {
     }
     if (seen.why !== undefined) {
       // A full file system is the likely cause, which a database may only write to its own log.
-      const why = this.#fullness === null ? seen.why : `${this.#fullness}; ${seen.why}`
+      const full = this.#init.whyFull?.(this.#init.spec.volumes.map(one => one.id)) ?? null
+      const why = full === null ? seen.why : `${full}; ${seen.why}`
       this.#trouble = describe(new ShoalError('io', why))
     }
     if (verdict === 'serve' || verdict === 'wait') return verdict === 'serve'
@@ -369,7 +367,6 @@ export class WorkloadServer implements Server {
       throw new ShoalError('busy', `${spec.target} was killed, but has not ended yet`)
     this.#isSetUp = false
     this.#trouble = null
-    this.#fullness = null
     await host.tearDown(isDeviceGone)
     invariant(!this.#isActive, 'a peer gives up its claim only while the workload is stopped')
     const peer = selfId()!

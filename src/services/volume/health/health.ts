@@ -3,6 +3,7 @@ import type { HealthSource } from '../../cluster/health-source.ts'
 import { reservedNameFindings } from '../reserved-names.ts'
 import { accessFindings } from './access-findings.ts'
 import { freezeFindings } from './freeze-findings.ts'
+import { growthFindings } from './growth-findings.ts'
 import { keyFindings } from './key-findings.ts'
 import { labelFindings } from './label-findings.ts'
 import { lostBlockFindings } from './lost-blocks.ts'
@@ -16,5 +17,6 @@ export const volumeHealth: HealthSource = ({ state, nowMs }) => [
   ...lostRangeFindings(state),
   ...accessFindings(state),
   ...freezeFindings(state, nowMs),
+  ...growthFindings(state),
   ...reservedNameFindings(state),
 ]
