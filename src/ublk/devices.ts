@@ -4,15 +4,17 @@
 
 import type { Static } from 'typebox'
 import { isOutage, ShoalError } from '../common/errors.ts'
+import { whyUblkFails } from '../common/ublk-probe.ts'
 import { isMoveTarget, refuseIncomplete } from '../common/unfinished-imports.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
-import type { ListDevicesParams, ServedDevice } from '../data/protocol.ts'
+import type { DataMethods, ListDevicesParams, ServedDevice } from '../data/protocol.ts'
 import { attachmentOn, type ClusterState, type VolumeRecord } from '../data/state.ts'
 import { volumeNamed } from '../data/state-delta.ts'
 import type { Fstab } from '../filesystems/fstab.ts'
 import { findHolders } from '../filesystems/holders.ts'
 import { mappingsOn, StaleMappings } from '../filesystems/mappings.ts'
 import { mayActivate } from '../state/documents/activations.ts'
+import { growthLimitOf } from '../state/documents/growth-limits.ts'
 import { type AttachSettings, attachOptions } from '../state/exports/attach-options.ts'
 import {
   attachedElsewhereError,
@@ -25,11 +27,16 @@ import { findAttachable, withAttachable } from '../state/exports/readers.ts'
 import { refuseIfReceiving } from '../state/exports/transfer-exports.ts'
 import { refuseUnlessOwner } from '../state/exports/workloads.ts'
 import { volumeWithId } from '../state/lookups.ts'
+import { attachWithAnyDriver } from './auto-driver.ts'
 import { deviceNumbers, revokeFromContainers } from './container-nodes.ts'
+import { canUblkGrow, isDriverLoaded } from './drivers.ts'
 import type { LinkClaims } from './link-claims.ts'
 import type { DeviceLinks } from './links.ts'
 import type { DeviceSchema } from './schemas.ts'
 import { StuckDevices } from './stuck-devices.ts'
+
+/** How long the data process may take to undo an attachment whose device has failed. */
+const rollbackMs = 15_000
 
 /** Parameters of `shoal attach`. */
 export interface AttachRequest extends AttachSettings {
@@ -125,9 +132,9 @@ export class Devices {
     if (excludesMount && (await this.#served(request.volume))?.state !== 'active')
       await this.refusePersistent(request.volume)
     await this.#loadDriver(request.via)
-    const attached = await this.#cluster.data
-      .request('volume.attach', request)
-      .catch(thrown => this.#explain(thrown, request))
+    const attached = await this.#createDevice(state, volume, request).catch(thrown =>
+      this.#explain(thrown, request),
+    )
     this.#cluster.invalidate()
     const served = await this.#served(attached.device)
     await this.#undoIfRenamed(state, volume, served?.volume_id)
@@ -149,6 +156,26 @@ export class Devices {
         clients: 0,
       },
     )
+  }
+
+  #createDevice(
+    state: ClusterState,
+    volume: VolumeRecord,
+    request: DataMethods['volume.attach']['params'],
+  ) {
+    const attach = (via: typeof request.via) =>
+      this.#cluster.data.request('volume.attach', { ...request, via })
+    const hasDevice = (record: VolumeRecord | undefined) =>
+      record !== undefined && (attachmentOn(record, this.#selfId())?.via ?? 'export') !== 'export'
+    if (request.via !== 'auto' || hasDevice(volume)) return attach(request.via)
+    const isUndone = async () =>
+      !hasDevice(volumeWithId(await this.#cluster.state(0), volume.id)) || undefined
+    return attachWithAnyDriver(attach, growthLimitOf(state, volume.id) !== null, {
+      isLoaded: isDriverLoaded,
+      canUblkGrow,
+      whyUblkFails,
+      awaitRollback: () => this.#cluster.until(rollbackMs, isUndone),
+    })
   }
 
   /**

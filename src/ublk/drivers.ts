@@ -2,6 +2,7 @@
 // before it attaches or recovers a device.
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
+import { release } from 'node:os'
 import { promisify } from 'node:util'
 
 const run = promisify(execFile)
@@ -29,6 +30,19 @@ export async function loadDriver(via: 'auto' | 'export' | Driver): Promise<void>
 export function driversFor(via: 'auto' | 'export' | Driver): Driver[] {
   if (via === 'export') return []
   return via === 'auto' ? ['ublk', 'nbd'] : [via]
+}
+
+/** Returns whether the module of a driver is loaded. */
+export function isDriverLoaded(name: Driver): boolean {
+  return existsSync(drivers[name].probePath)
+}
+
+/** Returns whether the kernel can resize a ublk device, which Linux 6.16 has added. */
+export function canUblkGrow(): boolean {
+  const [major = 0, minor = 0] = release()
+    .split('.')
+    .map(part => Number.parseInt(part, 10))
+  return major > 6 || (major === 6 && minor >= 16)
 }
 
 async function load(name: Driver): Promise<void> {

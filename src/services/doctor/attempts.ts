@@ -3,7 +3,7 @@
 // attempt yields the reason for its failure, or null.
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { mkdir, mkdtemp, open, rm, writeFile } from 'node:fs/promises'
+import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { createConnection } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -11,6 +11,7 @@ import { promisify } from 'node:util'
 import { sleep } from '../../common/clock.ts'
 import { dataProgram } from '../../common/data-program.ts'
 import { parseHostPort } from '../../common/host-port.ts'
+import { isUblkLoaded, whyUblkFails } from '../../common/ublk-probe.ts'
 import type { DataConfig } from '../../data/protocol.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { isTrusted } from '../../state/grants.ts'
@@ -22,7 +23,6 @@ const pollMs = 20
 const connectTimeoutMs = 2_000
 /** The exit code of a data process that cannot use io_uring (`runtime/src/run.rs`). */
 const exitNoIoUring = 69
-const ublkControl = '/dev/ublk-control'
 
 /**
  * The results of the operations that `shoal doctor` tries on this machine: for each, why it failed,
@@ -35,7 +35,7 @@ export interface Attempts {
    */
   ioUring: StartFailure | null
   /**
-   * Why a ublk device cannot be created, or null if it can. It is also null if the driver is not
+   * Why a ublk device cannot be started, or null if it can. It is also null if the driver is not
    * loaded, since loading it would change the machine.
    */
   ublk: string | null
@@ -69,7 +69,7 @@ export interface FailedLink {
 export async function tryMachine(dir: string): Promise<Attempts> {
   const [ioUring, ublk, directory, confinement] = await Promise.all([
     startDataProcess().catch((thrown: Error) => ({ why: thrown.message, isRefused: false })),
-    reasonOf(openUblk()),
+    isUblkLoaded() ? whyUblkFails() : null,
     reasonOf(writeDurably(nearestExisting(dir))),
     tryConfinement().catch(({ stderr, message }) => stderr?.trim().split('\n').at(-1) || message),
   ])
@@ -160,11 +160,6 @@ function scratchConfig(dir: string): DataConfig {
     lease_ms: 2_000,
     clock_may_stop: false,
   }
-}
-
-async function openUblk(): Promise<void> {
-  if (![ublkControl, '/sys/class/misc/ublk-control'].some(path => existsSync(path))) return
-  await (await open(ublkControl, 'r+')).close()
 }
 
 async function writeDurably(dir: string): Promise<void> {

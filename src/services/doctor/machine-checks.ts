@@ -70,8 +70,15 @@ function checkDeviceDrivers(machine: Machine, failure: string | null): Check {
   const { kernel, hasUblk, hasNbd } = machine
   const name = 'devices'
   if (failure !== null) {
-    const next = 'run the daemon as root; in a container, grant access to the ublk devices'
-    return finding('note', name, `volumes cannot be attached through ublk: ${failure}`, next)
+    const next =
+      'run the daemon as root; in a container, grant access to the ublk devices, and share the PID namespace of the host'
+    const instead = hasNbd ? '; devices will use nbd' : ''
+    return finding(
+      'note',
+      name,
+      `volumes cannot be attached through ublk: ${failure}${instead}`,
+      next,
+    )
   }
   if (hasUblk && isKernelAtLeast(kernel, fixedUblkKernel)) return ok(name, `ublk, Linux ${kernel}`)
   if (hasUblk && isKernelAtLeast(kernel, ublkKernel)) {

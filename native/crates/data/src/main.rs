@@ -12,7 +12,7 @@ use shoal_system::process::exit_immediately;
 #[global_allocator]
 static ALLOCATOR: allocator::Allocator = allocator::Allocator::new();
 
-const USAGE: &str = "usage: shoal-data CONFIG | --check CONFIG | --check-level DIR | --version\n\
+const USAGE: &str = "usage: shoal-data CONFIG | --check CONFIG | --check-level DIR | --check-ublk | --version\n\
                      The daemon starts this program. To run a peer: shoal daemon run";
 const EXIT_USAGE: i32 = 2;
 /// The exit status if the peer's files are too old for this release: `EX_DATAERR` of sysexits(3).
@@ -23,6 +23,10 @@ fn main() {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     let code = match &arguments[..] {
         [flag] if flag == "--version" => print(env!("CARGO_PKG_VERSION")),
+        [flag] if flag == "--check-ublk" => match shoal_system::devices::ublk_probe::probe() {
+            Ok(()) => 0,
+            Err(error) => fail(&error, 1),
+        },
         [flag, path] if flag == "--check" => {
             match shoal_runtime::check_confinement(Path::new(path)) {
                 Ok(attempts) => print(&attempts),

@@ -17,7 +17,8 @@ use io_uring::{IoUring, opcode};
 use crate::abi::SECTOR_BYTES;
 use crate::device_info::{DeviceInfo, Features};
 use crate::device_spec::DeviceSpec;
-use crate::limit;
+use crate::extensions::Extensions;
+use crate::{limit, list};
 use libublk_rs_sys::{self as sys, ublk_params, ublksrv_ctrl_cmd, ublksrv_ctrl_dev_info};
 
 mod error;
@@ -27,6 +28,8 @@ pub use error::ControlError;
 pub const CONTROL_PATH: &str = "/dev/ublk-control";
 /// The default timeout of a command. Only a hung driver or server reaches it.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+/// How often a command that need not complete checks whether it has had its effect.
+const EFFECT_POLL: Duration = Duration::from_millis(20);
 
 /// A handle to the driver's control device.
 ///
@@ -35,6 +38,7 @@ pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 pub struct Control {
     file: File,
     timeout: Duration,
+    extensions: Extensions,
     new_ring: fn() -> io::Result<IoUring<Entry128>>,
 }
 
@@ -46,7 +50,8 @@ impl Control {
     pub fn open(path: &Path, timeout: Duration) -> Result<Self, ControlError> {
         let file = File::options().read(true).write(true).open(path);
         let new_ring = || IoUring::builder().build(1);
-        Ok(Self { file: file.map_err(ControlError::NoDriver)?, timeout, new_ring })
+        let extensions = Extensions::from_environment();
+        Ok(Self { file: file.map_err(ControlError::NoDriver)?, timeout, extensions, new_ring })
     }
 
     /// Makes `new_ring` supply the ring of each command, for a process that may not create one.
@@ -58,7 +63,7 @@ impl Control {
     pub fn features(&self) -> Result<Features, ControlError> {
         let features =
             self.call_with_buffer("GET_FEATURES", sys::UBLK_U_CMD_GET_FEATURES, u32::MAX, 0u64)?;
-        Ok(Features(features))
+        Ok(self.extensions.filter(Features(features)))
     }
 
     /// Creates `/dev/ublkcN` and sets its parameters (ADD_DEV, SET_PARAMS). If the driver's device
@@ -71,8 +76,9 @@ impl Control {
     ///   silently for unknown ones. The device is deleted again.
     pub fn add(&self, spec: &DeviceSpec) -> Result<DeviceInfo, ControlError> {
         spec.check()?;
-        let add =
-            || self.call_with_buffer("ADD_DEV", sys::UBLK_U_CMD_ADD_DEV, u32::MAX, spec.info());
+        let mut wanted = spec.info();
+        wanted.flags = self.extensions.filter(Features(wanted.flags)).0;
+        let add = || self.call_with_buffer("ADD_DEV", sys::UBLK_U_CMD_ADD_DEV, u32::MAX, wanted);
         let raw = add().or_else(|error| match error.errno() {
             Some(libc::EACCES) => limit::raise(Path::new(limit::PATH), error).and_then(|()| add()),
             _ => Err(error),
@@ -132,7 +138,23 @@ impl Control {
     /// Deletes a device without waiting for that (DEL_DEV_ASYNC). The device number is freed when
     /// the last holder closes the device.
     pub fn delete_async(&self, device: u32) -> Result<(), ControlError> {
-        self.call("DEL_DEV_ASYNC", sys::UBLK_U_CMD_DEL_DEV_ASYNC, device, 0)
+        match self.call("DEL_DEV_ASYNC", sys::UBLK_U_CMD_DEL_DEV_ASYNC, device, 0) {
+            Err(error) if error.is_unknown_command() => self.delete_without_waiting(device),
+            result => result,
+        }
+    }
+
+    /// Does what DEL_DEV_ASYNC does, on a driver that lacks it. DEL_DEV first removes the device, and then
+    /// waits for its holders without any lock. Closing the command's ring interrupts that wait.
+    fn delete_without_waiting(&self, device: u32) -> Result<(), ControlError> {
+        let entry = Path::new(list::CLASS_DIR).join(format!("ublkc{device}"));
+        let is_removed = || !entry.exists();
+        let command = plain_command(device, 0);
+        let outcome = self.run(sys::UBLK_U_CMD_DEL_DEV, command, Some(&is_removed));
+        match outcome.map_err(ControlError::Ring)? {
+            Some(result) => check_result("DEL_DEV", device, result),
+            None => Err(ControlError::TimedOut { command: "DEL_DEV", device }),
+        }
     }
 
     pub(crate) fn start_recovery(&self, device: u32) -> Result<(), ControlError> {
@@ -157,13 +179,7 @@ impl Control {
         device: u32,
         data: u64,
     ) -> Result<(), ControlError> {
-        let command = ublksrv_ctrl_cmd {
-            dev_id: device,
-            queue_id: u16::MAX,
-            data: [data],
-            ..Default::default()
-        };
-        match self.run(op, command).map_err(ControlError::Ring)? {
+        match self.run(op, plain_command(device, data), None).map_err(ControlError::Ring)? {
             Some(result) => check_result(name, device, result),
             None => Err(ControlError::TimedOut { command: name, device }),
         }
@@ -185,7 +201,7 @@ impl Control {
             addr: buffer as u64,
             ..Default::default()
         };
-        let result = self.run(op, command).map_err(ControlError::Ring)?;
+        let result = self.run(op, command, None).map_err(ControlError::Ring)?;
         let Some(result) = result else {
             // The kernel may still write to the buffer, so it is leaked.
             return Err(ControlError::TimedOut { command: name, device });
@@ -195,8 +211,17 @@ impl Control {
         check_result(name, device, result).map(|()| value)
     }
 
-    /// Runs one command on its own ring and returns its result, or `None` on timeout.
-    fn run(&self, op: u32, command: ublksrv_ctrl_cmd) -> io::Result<Option<i32>> {
+    /// Runs one command on its own ring and returns its result, or `None` on timeout. A command
+    /// without a buffer also counts as successful once `has_effect` holds.
+    fn run(
+        &self,
+        op: u32,
+        command: ublksrv_ctrl_cmd,
+        has_effect: Option<&dyn Fn() -> bool>,
+    ) -> io::Result<Option<i32>> {
+        if self.extensions.hides(op) {
+            return Ok(Some(-error::ENOTSUPP));
+        }
         let mut ring = (self.new_ring)()?;
         let mut payload = [0u8; 80];
         payload[..size_of::<ublksrv_ctrl_cmd>()].copy_from_slice(command_bytes(&command));
@@ -204,7 +229,9 @@ impl Control {
         // SAFETY: the entry refers only to `command.addr`, which `call_with_buffer` keeps allocated
         // for as long as the command may run.
         unsafe { ring.submission().push(&entry) }.expect("an empty ring takes one entry");
-        let timeout = Timespec::from(self.timeout);
+        let step = if has_effect.is_some() { EFFECT_POLL } else { self.timeout };
+        let mut waited = Duration::ZERO;
+        let timeout = Timespec::from(step);
         let arguments = SubmitArgs::new().timespec(&timeout);
         loop {
             let entered = ring.submitter().submit_with_args(1, &arguments);
@@ -212,12 +239,22 @@ impl Control {
                 return Ok(Some(completion.result()));
             }
             match entered {
-                Err(error) if error.raw_os_error() == Some(libc::ETIME) => return Ok(None),
+                Err(error) if error.raw_os_error() == Some(libc::ETIME) => waited += step,
                 Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
                 _ => {}
             }
+            if has_effect.is_some_and(|holds| holds()) {
+                return Ok(Some(0));
+            }
+            if waited >= self.timeout {
+                return Ok(None);
+            }
         }
     }
+}
+
+fn plain_command(device: u32, data: u64) -> ublksrv_ctrl_cmd {
+    ublksrv_ctrl_cmd { dev_id: device, queue_id: u16::MAX, data: [data], ..Default::default() }
 }
 
 fn command_bytes(command: &ublksrv_ctrl_cmd) -> &[u8] {

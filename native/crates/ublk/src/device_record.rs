@@ -146,14 +146,13 @@ impl DeviceRecord {
     /// Returns the specification with which to open the device for recovery.
     pub fn spec(&self, owner: OwnerTag) -> DeviceSpec {
         DeviceSpec {
-            size_bytes: self.size_bytes,
             logical_block_bytes: self.logical_block_bytes,
             read_only: self.read_only,
             queues: self.queues,
             depth: self.depth,
             max_io_bytes: self.max_io_bytes,
             max_trim_bytes: self.max_trim_bytes,
-            owner,
+            ..DeviceSpec::new(self.size_bytes, owner)
         }
     }
 

@@ -16,8 +16,9 @@ pub const IO_BYTES_DEFAULT: u32 = shoal_types::geometry::MESSAGE_BLOCKS_MAX * BL
 /// The default maximum size of a discard or write-zeroes request, in bytes. It bounds the number of
 /// extents that one request spans.
 pub const TRIM_BYTES_DEFAULT: u32 = 128 << 20;
-/// The optimal I/O size that is reported to file systems: one chunk.
-const IO_OPTIMUM_BYTES: u32 = shoal_types::geometry::CHUNK_BLOCKS_DEFAULT * BLOCK_BYTES as u32;
+/// The default of the optimal I/O size that is reported to file systems: one chunk.
+pub const IO_OPTIMUM_DEFAULT: u32 =
+    shoal_types::geometry::CHUNK_BLOCKS_DEFAULT * BLOCK_BYTES as u32;
 
 /// The parameters of a device to create.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,6 +38,8 @@ pub struct DeviceSpec {
     pub max_io_bytes: u32,
     /// The maximum size of a discard or write-zeroes request: a multiple of 4 KiB.
     pub max_trim_bytes: u32,
+    /// The optimal I/O size. The driver can only report a power of two.
+    pub optimal_io_bytes: u32,
     /// The tag that marks the device as this daemon's.
     pub owner: OwnerTag,
 }
@@ -76,6 +79,7 @@ impl DeviceSpec {
             depth: DEPTH_DEFAULT,
             max_io_bytes: IO_BYTES_DEFAULT,
             max_trim_bytes: TRIM_BYTES_DEFAULT,
+            optimal_io_bytes: IO_OPTIMUM_DEFAULT,
             owner,
         }
     }
@@ -133,7 +137,7 @@ impl DeviceSpec {
                 attrs: if self.read_only { sys::UBLK_ATTR_READ_ONLY } else { 0 },
                 logical_bs_shift: self.logical_block_bytes.trailing_zeros() as u8,
                 physical_bs_shift: block_shift,
-                io_opt_shift: IO_OPTIMUM_BYTES.trailing_zeros() as u8,
+                io_opt_shift: self.optimal_io_bytes.trailing_zeros() as u8,
                 io_min_shift: block_shift,
                 max_sectors: sectors(self.max_io_bytes),
                 chunk_sectors: 0,

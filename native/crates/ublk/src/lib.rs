@@ -18,6 +18,7 @@ pub mod device_dir;
 pub mod device_info;
 pub mod device_record;
 pub mod device_spec;
+mod extensions;
 pub mod limit;
 pub mod list;
 pub mod queue;

@@ -14,7 +14,14 @@ use crate::{
 };
 
 /// The labels that the drivers on a client read. Others may name a foreign volume, such as a source.
-const LABELS: [&str; 4] = ["docker.name", "docker.fs", "docker.peer", "libvirt.domain"];
+const LABELS: [&str; 6] = [
+    "docker.name",
+    "docker.fs",
+    "docker.peer",
+    "docker.owner",
+    "docker.mount-options",
+    "libvirt.domain",
+];
 /// The document from which every peer chooses its network paths.
 const NETWORKS_DOCUMENT: &str = "networks/cluster";
 /// The key of the record of a freeze, without the ID of its volume (`src/state/documents/freezes.ts`).

@@ -198,6 +198,18 @@ fn a_client_sets_and_sees_the_label_of_its_docker_plugin() {
 }
 
 #[test]
+fn a_client_sees_but_cannot_set_the_owner_and_the_mount_options() {
+    let (mut cluster, client, volume) = attached();
+    for key in ["docker.owner", "docker.mount-options"] {
+        let changes = [(key.to_owned(), Some("value".to_owned()))].into();
+        let label = Command::SetLabels { volume, snapshot: None, changes };
+        assert!(client_of(&cluster, client).authorize(&label).is_err());
+        cluster.ok(label);
+        assert_eq!(client_of(&cluster, client).view().volumes()[&volume].labels[key], "value");
+    }
+}
+
+#[test]
 fn a_recovery_withdraws_all_grants_and_join_tokens() {
     let (mut cluster, client, volume) = attached();
     let hash = key(10);

@@ -14,6 +14,7 @@ mod nbd_tombstones;
 mod owner;
 pub mod sweep;
 pub mod ublk;
+pub mod ublk_probe;
 pub mod users;
 
 pub use error::{DeviceError, TakeDownError};
@@ -24,6 +25,7 @@ use std::path::{Path, PathBuf};
 use shoal_control::{ControlError, ErrorCode};
 use shoal_meta::state::Via;
 use shoal_types::VolumeId;
+use shoal_types::erasure::Layout;
 use shoal_ublk::Claim;
 
 const DEV_DIR: &str = "/dev";
@@ -41,6 +43,8 @@ pub struct DeviceRequest {
     pub read_only: bool,
     /// The number of ublk queues; 0 selects the default.
     pub queues: u16,
+    /// The layout of an erasure-coded volume, from which a new ublk device takes its optimal I/O size.
+    pub layout: Option<Layout>,
 }
 
 /// Selects the driver for a new device. With `None`, ublk is preferred, and nbd is used if ublk is

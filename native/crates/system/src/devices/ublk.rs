@@ -8,6 +8,9 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use shoal_types::BLOCK_BYTES;
+use shoal_types::erasure::Layout;
+use shoal_ublk::device_spec::IO_OPTIMUM_DEFAULT;
 use shoal_ublk::{
     Control, ControlError, Device, DeviceDir, DeviceInfo, DeviceRecord, DeviceSpec, DeviceState,
     Features, OwnerTag, RecoveryStart, limit, list, recovery,
@@ -98,6 +101,7 @@ pub fn add(
         logical_block_bytes: request.logical_block_bytes,
         read_only: request.read_only,
         queues: queues(request.queues),
+        optimal_io_bytes: optimal_io_bytes(request.layout),
         ..DeviceSpec::new(request.size_bytes, owner)
     };
     let control = control()?;
@@ -115,6 +119,17 @@ pub fn add(
         }
         DeviceError::UblkSetup(number, error)
     })
+}
+
+/// Returns a power of two at which an aligned write covers whole rows, and so reads nothing. A chunk does
+/// so if the number of data shards is a power of two. Otherwise only a unit does.
+fn optimal_io_bytes(layout: Option<Layout>) -> u32 {
+    match layout {
+        Some(layout) if !layout.data.is_power_of_two() => {
+            layout.unit_blocks() as u32 * BLOCK_BYTES as u32
+        }
+        _ => IO_OPTIMUM_DEFAULT,
+    }
 }
 
 fn queues(requested: u16) -> u16 {
@@ -360,6 +375,14 @@ mod tests {
 
     fn record(volume: u64) -> DeviceRecord {
         DeviceRecord { volume: VolumeId(volume), ..fixture::record() }
+    }
+
+    #[test]
+    fn the_optimal_size_covers_whole_rows() {
+        let optimum =
+            |data| optimal_io_bytes(Some(Layout { data, parity: 2, blocks_per_extent: 1024 }));
+        assert_eq!([2, 3, 4, 6].map(optimum), [128 << 10, 1 << 20, 128 << 10, 1 << 20]);
+        assert_eq!(optimal_io_bytes(None), 128 << 10);
     }
 
     #[test]

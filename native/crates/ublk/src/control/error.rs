@@ -6,6 +6,9 @@ use crate::device_info::Features;
 use crate::device_spec::SpecError;
 use crate::limit;
 
+/// The errno of an unknown command in older drivers. It is internal to the kernel, so libc lacks it.
+pub(super) const ENOTSUPP: i32 = 524;
+
 /// A control command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ControlError {
@@ -62,6 +65,11 @@ impl ControlError {
     /// Returns whether the error is ENODEV: the device does not exist.
     pub fn is_gone(&self) -> bool {
         self.errno() == Some(libc::ENODEV)
+    }
+
+    /// Returns whether the driver does not know the command.
+    pub fn is_unknown_command(&self) -> bool {
+        matches!(self.errno(), Some(ENOTSUPP | libc::EOPNOTSUPP))
     }
 
     /// Returns the errno, if the driver refused the command.

@@ -344,6 +344,7 @@ mod tests {
             logical_block_bytes,
             read_only,
             queues,
+            layout: None,
         };
         let kernel =
             KernelDevice::Ublk(DeviceRecord { device: volume.0 as u32, ..fixture::record() });

@@ -267,6 +267,7 @@ fn ublk_spec(record: &DeviceRecord) -> DeviceRequest {
         logical_block_bytes: record.logical_block_bytes,
         read_only: record.read_only,
         queues: record.queues,
+        layout: None,
     }
 }
 
@@ -282,6 +283,7 @@ fn nbd_spec(device: &NbdDevice) -> DeviceRequest {
         logical_block_bytes: 0,
         read_only: false,
         queues: 1,
+        layout: None,
     }
 }
 
@@ -304,6 +306,7 @@ mod tests {
             logical_block_bytes: 4096,
             read_only: false,
             queues: 1,
+            layout: None,
         }
     }
 

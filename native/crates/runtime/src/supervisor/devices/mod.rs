@@ -495,7 +495,12 @@ fn attached_devices(
 ) -> HashMap<VolumeId, (DeviceRequest, Via)> {
     let incarnation = u64::from(state.incarnation());
     let volumes = scope.busy(state).into_iter();
-    volumes.filter_map(|volume| Some((volume.id, device_of(volume, me, incarnation)?))).collect()
+    let device = |volume: &Volume| {
+        let (spec, via) = device_of(volume, me, incarnation)?;
+        let layout = state.policies().get(&volume.policy).and_then(|policy| policy.layout());
+        Some((volume.id, (DeviceRequest { layout, ..spec }, via)))
+    };
+    volumes.filter_map(device).collect()
 }
 
 /// Returns the device that a volume should have on this peer, if any. The generation alone does not
@@ -512,6 +517,7 @@ fn device_of(volume: &Volume, me: PeerId, incarnation: u64) -> Option<(DeviceReq
         logical_block_bytes: volume.block_size,
         read_only: attachment.read_only,
         queues: attachment.queues,
+        layout: None,
     };
     volume.is_active().then_some((spec, attachment.via))
 }
