@@ -1,4 +1,4 @@
-// Waits for the stores to finish a request for compression. `volume compress --wait` and restores use it.
+// Waits for the stores to finish a request for compression. Its task and restores use it.
 import { sleep } from './clock.ts'
 
 const pollMs = 100

@@ -2,6 +2,7 @@
 // test/helpers/scenarios/tasks.ts has the others.
 
 import * as assert from 'uvu/assert'
+import { isActive } from '../../src/data/state.ts'
 import type { TaskOutcome } from '../../src/state/documents/tasks.ts'
 import { sharesOf, withOutcome } from '../../src/state/exports/shares.ts'
 import { workloadWrite } from '../../src/state/exports/workloads.ts'
@@ -19,6 +20,12 @@ export type SimulatedScenario = (site: Site) => Promise<{
 function contentOf({ cluster }: Site, name: string): string {
   const { state, storage } = cluster
   return String(storage.content(state, state.volumes.find(one => one.name === name)!))
+}
+
+async function backUp(site: Site): Promise<void> {
+  await site.setUp(null)
+  await site.stage.require(site.cluster, 'backup.create', { body: job })
+  await site.world.settle()
 }
 
 function restoreOfGroup(rollback: boolean): SimulatedScenario {
@@ -56,14 +63,41 @@ export const simulatedScenarios: Record<string, SimulatedScenario> = {
     }
   },
   'restore of a volume': async site => {
-    await site.setUp(null)
-    await site.stage.require(site.cluster, 'backup.create', { body: job })
-    await site.world.settle()
+    await backUp(site)
     return {
       start: () =>
         site.stage.call(site.cluster, 'backup.restore', { body: { ...job, name: 'new' } }),
       check: ({ state }) =>
         assert.equal([state, contentOf(site, 'new')], ['done', contentOf(site, 'db')]),
+    }
+  },
+  'verify of a backup': async site => {
+    await backUp(site)
+    return {
+      start: () => site.stage.call(site.cluster, 'backup.verify', { body: job }),
+      check: ({ state, result, error }) => {
+        if (state === 'done') assert.equal(result, { backups: 1, damaged: 0 })
+        else assert.is(error?.message, 'its request was interrupted')
+      },
+    }
+  },
+  'test_restore of a backup': async site => {
+    await backUp(site)
+    return {
+      start: () => site.stage.call(site.cluster, 'backup.test_restore', { body: job }),
+      check: async ({ state }) => {
+        const names = site.cluster.state.volumes.filter(isActive).map(one => one.name)
+        assert.equal([state, names], ['done', ['db']])
+        assert.ok((await site.list())[0]!.tested_at)
+      },
+    }
+  },
+  'start_service of a unit': async ({ stage, cluster }) => {
+    await stage.createVolume(cluster, 'db')
+    const body = { name: 'pg', kind: 'unit' as const, target: 'db.service', volumes: ['db'] }
+    return {
+      start: () => stage.call(cluster, 'service.create', { body }),
+      check: ({ state, result }) => assert.equal([state, typeof result?.peer], ['done', 'string']),
     }
   },
   'restore of a group': restoreOfGroup(false),

@@ -37,7 +37,7 @@ const allowedImports: Record<string, readonly string[]> = {
     'services/cluster',
     'services/tasks',
   ],
-  'services/monitoring': [...clusterState, 'services/cluster', 'services/tasks'],
+  'services/monitoring': [...clusterState, 'services/cluster'],
   'services/remote-api': [
     ...clusterState,
     'gossip/membership/identity',
@@ -82,7 +82,14 @@ const allowedImports: Record<string, readonly string[]> = {
     'services/volume',
   ],
   'services/doctor': [...clusterState, 'filesystems/mount-table', 'services/failover/requirements'],
-  'services/qualify': [...clusterState, 'disk', 'native', 'placement', 'services/doctor/machine'],
+  'services/qualify': [
+    'services/tasks',
+    ...clusterState,
+    'disk',
+    'native',
+    'placement',
+    'services/doctor/machine',
+  ],
 
   api: [...clusterState, 'disk', 'images/layers', 'placement', 'services', 'ublk'],
 

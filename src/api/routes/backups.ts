@@ -5,6 +5,7 @@ import { type Static, type TObject, Type } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import { keepReasons } from '../../services/protection/backups/history/retention.ts'
 import { VerifySchema } from '../../services/protection/backups/targets/schemas.ts'
+import { startedTask } from '../../services/tasks/schemas.ts'
 import { groupVolumesMax } from '../../state/schedules/records.ts'
 import { jobScopeOf, withTenantRoom } from '../access/project-scope.ts'
 import { define } from '../route.ts'
@@ -375,9 +376,11 @@ export const backupRoutes = {
       reply: Model('BackupVerification', {
         ...VerifySchema.properties,
         earlier: Type.Array(VerifySchema),
+        ...startedTask,
       }),
     },
-    ({ services, body, signal }) => services.sites.stored.verify(body, signal),
+    ({ services, caller, body, signal }) =>
+      services.sites.stored.verify(body, caller.prefix, signal),
   ),
   'backup.test_restore': define(
     {
@@ -391,10 +394,11 @@ export const backupRoutes = {
         backup: Type.String(),
         volume: Type.String({ description: 'the scratch volume, which is deleted at the end' }),
         started_at: Type.String(),
+        ...startedTask,
       }),
     },
-    ({ services, body, signal }) =>
-      services.sites.stored.testRestore(body.volume, body.target, signal),
+    ({ services, caller, body, signal }) =>
+      services.sites.stored.testRestore(body.volume, body.target, caller.prefix, signal),
   ),
   'backup.delete': define(
     {

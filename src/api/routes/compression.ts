@@ -26,6 +26,10 @@ export const compressionRoutes = {
       params: ByName,
       reply: CompressionSchema,
     },
-    ({ services, params }) => services.compression.start(params.name),
+    ({ services, caller, params }) =>
+      services.compression.start(params.name, {
+        peer: services.recordedTasks.selfId()!,
+        prefix: caller.prefix,
+      }),
   ),
 }

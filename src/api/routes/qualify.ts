@@ -2,6 +2,7 @@
 // volumes that carry its label.
 
 import { Type } from 'typebox'
+import { drillTask } from '../../services/qualify/drill-task.ts'
 import {
   CountersSchema,
   DrillProgressSchema,
@@ -12,6 +13,7 @@ import {
   SampleSchema,
   TallySchema,
 } from '../../services/qualify/schemas.ts'
+import { startedTask } from '../../services/tasks/schemas.ts'
 import { define } from '../route.ts'
 import { Name } from './schemas.ts'
 
@@ -51,8 +53,19 @@ export const qualifyRoutes = {
       endpoint: 'POST /v1/qualify/drill',
       summary: 'Write to a scratch volume, and read the disks before each start of this peer',
       body: Type.Object({ volumes: Type.Array(Name, { maxItems: 1024 }), own: Name }),
+      reply: Type.Object(startedTask),
     },
-    ({ services, body }) => services.drill.start(body.volumes, body.own).then(() => null),
+    async ({ services, body: { volumes, own } }) => {
+      await services.drill.start(volumes, own)
+      const data = { peer: services.recordedTasks.selfId()!, own }
+      const title = `the drill on ${own}`
+      const task = await services.recordedTasks.track(`drill-${own}`, {
+        kind: drillTask,
+        title,
+        data,
+      })
+      return task ? { task } : {}
+    },
   ),
   'qualify.drill': define(
     {

@@ -3,6 +3,7 @@
 
 import { Type } from 'typebox'
 import { CheckSchema, ScrubSchema } from '../../services/volume/schemas.ts'
+import { diskCheckTask } from '../../services/volume/scrub-task.ts'
 import { define } from '../route.ts'
 import { ById, Model, Name, Nullable } from './schemas.ts'
 
@@ -41,7 +42,11 @@ export const scrubRoutes = {
       params: ByName,
       reply: ScrubSchema,
     },
-    ({ services, params }) => services.scrubs.start(params.name),
+    ({ services, caller, params }) =>
+      services.scrubs.start(params.name, {
+        peer: services.recordedTasks.selfId()!,
+        prefix: caller.prefix,
+      }),
   ),
   'volume.scrubbed': define(
     {
@@ -79,7 +84,15 @@ export const scrubRoutes = {
       params: ById,
       reply: CheckSchema,
     },
-    ({ services, params }) => services.scrubs.checkDisk(params.id),
+    async ({ services, params: { id: disk } }) => {
+      const check = await services.scrubs.checkDisk(disk)
+      const task = await services.recordedTasks.track(`scrub-disk-${disk}`, {
+        kind: diskCheckTask,
+        title: `the scrub of disk ${disk}`,
+        data: { disk, peer: services.recordedTasks.selfId()!, scrub: check.id! },
+      })
+      return { ...check, ...(task && { task }) }
+    },
   ),
   'disk.checked': define(
     {

@@ -3,7 +3,6 @@
 import { json } from 'node:stream/consumers'
 import { Type } from 'typebox'
 import { fromProblem, type Problem } from '../../common/errors.ts'
-import { withOutcomes } from '../../services/monitoring/trends/task-log.ts'
 import { requireOwnProject } from '../access/project-scope.ts'
 import { type Endpoint, fillPath, parseEndpoint } from '../endpoints.ts'
 import { define, type RouteInput } from '../route.ts'
@@ -18,7 +17,6 @@ function Column(description: string) {
 
 const ioEndpoint = 'GET /v1/trends/io'
 const spaceEndpoint = 'GET /v1/trends/capacity'
-const tasksEndpoint = 'GET /v1/trends/tasks'
 
 /** The `trend.*` routes. */
 export const trendRoutes = {
@@ -72,14 +70,14 @@ export const trendRoutes = {
   ),
   'trend.tasks': define(
     {
-      endpoint: tasksEndpoint,
-      summary: 'List the background tasks that have ended, oldest first',
+      endpoint: 'GET /v1/trends/tasks',
+      summary: 'List the outcomes of the tasks that requests have started, oldest first',
       reply: Type.Array(
         Type.Object({
           id: Type.String(),
           kind: Type.String(),
           state: Type.String({
-            description: 'done, failed, cancelled, or ended if the outcome is unknown',
+            description: 'done, failed or cancelled',
           }),
           total: Type.Number(),
           unit: Type.String(),
@@ -89,11 +87,15 @@ export const trendRoutes = {
         }),
       ),
     },
-    input =>
-      atRecorder(input, tasksEndpoint, async () => {
-        const { trends, cluster } = input.services
-        return withOutcomes(await trends.finishedTasks(), await cluster.state())
-      }),
+    async ({ services, caller }) =>
+      (await services.recordedTasks.history(caller.prefix))
+        .filter(one => one.ended_at !== undefined)
+        .map(one => ({
+          ...one,
+          started_ms: Date.parse(one.started_at!),
+          ended_ms: Date.parse(one.ended_at!),
+        }))
+        .sort((a, b) => a.ended_ms - b.ended_ms),
   ),
 }
 

@@ -103,8 +103,8 @@ export async function qualifyCluster(request: QualifyRequest): Promise<Report> {
   }
 }
 
-/** A cluster in service may never be without a task of these kinds. */
-const recurringKinds = ['scrub', 'backup', 'verify', 'mirror']
+/** A cluster in service may never be without a task of these kinds. A drill replaces an earlier one. */
+const recurringKinds = ['scrub', 'backup', 'verify', 'mirror', 'drill']
 
 /**
  * Refuses to measure a cluster that is degraded or moves data. A repair would distort the results,

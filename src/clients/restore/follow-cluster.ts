@@ -1,17 +1,13 @@
 // Starts the job that rebuilds a cluster, and waits for it. Ending the command does not affect that job.
 import type { ApiClient } from '../../api/client.ts'
 import type { Contract, Reply } from '../../api/contract.ts'
-import { sleep } from '../../common/clock.ts'
-import { isErrorCode, ShoalError } from '../../common/errors.ts'
-import { Progress } from '../../common/text/progress.ts'
+import { attemptError, follow } from '../../common/follow.ts'
 import { nameOf } from '../apply/file.ts'
 import { readInventory } from '../apply/plan.ts'
 import { ClusterRestore, type RebuildReport } from './cluster.ts'
 import { catchUp } from './volumes.ts'
 
 type Job = Reply<'cluster_restore.show'>
-
-const pollMs = 500
 
 /** The job that rebuilds a cluster, as a command sees it. */
 export class ClusterRestoreJob {
@@ -46,20 +42,12 @@ export class ClusterRestoreJob {
     )
   }
 
-  async #follow(label: string | null): Promise<Job> {
-    const bar = label === null ? null : new Progress(label, 'items')
-    for (; ; await sleep(pollMs)) {
-      const job = await this.#api.call('cluster_restore.show')
-      if (job.total > 0) bar?.update(job.done, job.total)
-      if (job.error) {
-        const { code, message, next } = job.error
-        throw new ShoalError(isErrorCode(code) ? code : 'io', message, {
-          why: 'this attempt has failed; the rebuild retries in the background',
-          next,
-        })
-      }
-      if (job.state !== 'running') return job
+  #follow(label: string | null): Promise<Job> {
+    const describe = ({ state, done, total, error }: Job) => {
+      if (error) throw attemptError(error, 'rebuild')
+      return state === 'running' ? { label, progress: { done, total, unit: 'items' } } : null
     }
+    return follow(() => this.#api.call('cluster_restore.show'), describe)
   }
 }
 

@@ -1,11 +1,8 @@
 // Follows the restores of `shoal backup restore --all`, `--group` and `--cluster`, and presents each as a row.
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
-import { sleep } from '../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
-import { Progress } from '../../common/text/progress.ts'
-
-const pollMs = 500
+import { follow } from '../../common/follow.ts'
 
 /** The options that apply to every volume. */
 export interface RestoreOptions {
@@ -118,22 +115,22 @@ export async function followRestores(
 ): Promise<VolumeRestore[]> {
   const own = started.filter(one => one.backup !== null)
   await catchUp(api)
-  const bar = label === null || own.length === 0 ? null : new Progress(label, 'items')
-  for (; ; await sleep(pollMs)) {
-    const jobs = new Map((await api.call('backup.status')).restores.map(job => [job.volume, job]))
+  const read = async () =>
+    new Map((await api.call('backup.status')).restores.map(job => [job.volume, job]))
+  const jobs = await follow(read, now => {
     const running = own.filter(
-      one => jobs.has(one.volume) && stateOf(jobs.get(one.volume)!) === 'running',
+      one => now.has(one.volume) && stateOf(now.get(one.volume)!) === 'running',
     )
-    bar?.update(own.length - running.length, own.length)
-    const isHeld = own.some(one => one.is_joint && jobs.get(one.volume)?.state === 'failed')
-    if (running.length > 0 && !isHeld) continue
-    const all: VolumeRestore[] = []
-    for (const one of started) {
-      const job = jobs.get(one.volume)
-      if (one.backup === null) all.push(one)
-      else if (job) all.push({ ...one, state: stateOf(job), error: job.error?.message ?? null })
-      else all.push({ ...one, ...(await endOf(api, one)) })
-    }
-    return all
+    const isHeld = own.some(one => one.is_joint && now.get(one.volume)?.state === 'failed')
+    const progress = { done: own.length - running.length, total: own.length, unit: 'items' }
+    return running.length > 0 && !isHeld ? { label, progress } : null
+  })
+  const all: VolumeRestore[] = []
+  for (const one of started) {
+    const job = jobs.get(one.volume)
+    if (one.backup === null) all.push(one)
+    else if (job) all.push({ ...one, state: stateOf(job), error: job.error?.message ?? null })
+    else all.push({ ...one, ...(await endOf(api, one)) })
   }
+  return all
 }

@@ -2,7 +2,7 @@ import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import type { Contract } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { followJob } from '../../cli/follow-job.ts'
+import { followTask } from '../../cli/follow-task.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { limitFlag, parseLimit, targetFlag } from '../../cli/parse/site-flags.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -59,9 +59,22 @@ export default class BackupCreate extends ShoalCommand {
         asked,
         () => `backing up ${volume}: shoal task show ${asked.task}`,
       )
-    const job = await followBackup(api, volume, target, flags.json)
-    if (!job?.last || job.last.snapshot === asked.last?.snapshot) throw cancelledError(volume)
-    this.print(flags.json, job, () => `created backup ${flags.to}/${volume}@${job.last!.snapshot}`)
+    const snapshot = await this.#follow(api, asked.task, [volume], flags.json)
+    const { backups } = await api.call('backup.status')
+    const job = backups.find(one => one.volume === volume && one.target === target)
+    this.print(flags.json, job, () => `created backup ${target}/${volume}@${snapshot}`)
+  }
+
+  /** Waits for the task of a backup, and returns the name of its snapshot. */
+  async #follow(api: ApiClient, task: string | undefined, volumes: string[], isQuiet: boolean) {
+    const options = { label: `backup of ${volumes.join(', ')}`, stopsAtFault: true }
+    const { result } = await followTask(
+      api,
+      task,
+      isQuiet ? null : text => this.note(text),
+      options,
+    )
+    return result!.snapshot as string
   }
 
   /** Names the volumes whose new backup has to wait for an unfinished one. */
@@ -88,29 +101,27 @@ export default class BackupCreate extends ShoalCommand {
         { ...result, task },
         () => `backing up ${volumes.join(', ')}: shoal task show ${task}`,
       )
-    for (const volume of volumes) {
-      const job = await followBackup(api, volume, target, json)
-      if (job?.last?.snapshot === snapshot) continue
-      // Another backup may have followed it.
-      const all = await api.call('backup.list', { params: { name: target }, query: { volume } })
-      if (!all.some(one => one.snapshot === snapshot)) throw cancelledError(volume)
-    }
+    await this.#follow(api, task, volumes, json)
+    await requireGroup(api, volumes, target, snapshot)
     this.print(json, result, () => result.backups.map(one => `created backup ${one}`).join('\n'))
   }
 }
 
-/** Waits until the job of a volume and a target has no work, and returns it. */
-function followBackup(api: ApiClient, volume: string, target: string, isQuiet: boolean) {
-  const read = async () =>
-    (await api.call('backup.status')).backups.find(
-      one => one.volume === volume && one.target === target,
+/** A member that loses its snapshot is backed up with a later one, and so leaves its group. */
+async function requireGroup(api: ApiClient, volumes: string[], target: string, snapshot: string) {
+  const { backups } = await api.call('backup.status')
+  for (const volume of volumes) {
+    const job = backups.find(one => one.volume === volume && one.target === target)
+    if (job?.last?.snapshot === snapshot) continue
+    // Another backup may have followed it.
+    const all = await api.call('backup.list', { params: { name: target }, query: { volume } })
+    if (all.some(one => one.snapshot === snapshot)) continue
+    throw new ShoalError(
+      'conflict',
+      `the backup of ${volume} has started over, without its group`,
+      {
+        next: 'repeat the command',
+      },
     )
-  const label = isQuiet ? null : `backup of ${volume}`
-  return followJob(label, read, one => !one || one.state === 'idle' || one.state === 'suspended')
-}
-
-function cancelledError(volume: string): ShoalError {
-  return new ShoalError('conflict', `the backup of ${volume} was cancelled`, {
-    next: 'shoal backup status',
-  })
+  }
 }

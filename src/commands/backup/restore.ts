@@ -3,14 +3,13 @@ import type { ApiClient } from '../../api/client.ts'
 import type { Contract } from '../../api/contract.ts'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import type { ConfirmValues } from '../../cli/confirm.ts'
-import { followJob } from '../../cli/follow-job.ts'
+import { followTask } from '../../cli/follow-task.ts'
 import { formatRebuild } from '../../cli/format/cluster-restore.ts'
 import { formatRanges } from '../../cli/format/sites.ts'
 import { abbreviate } from '../../cli/format/snapshots.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { markSuffix, parseBackupName, suffixFlag } from '../../cli/parse/site-flags.ts'
 import {
-  catchUp,
   failureOf,
   followRestores,
   type RestoreOptions,
@@ -245,25 +244,21 @@ export default class BackupRestore extends ShoalCommand {
         begun,
         () => `restoring ${begun.backup} into ${body.name}: shoal task show ${begun.task}`,
       )
-    await catchUp(api)
-    const read = async () =>
-      (await api.call('backup.status')).restores.find(one => one.volume === name)
-    const left = await followJob(
-      flags.json ? null : `restore of ${name}`,
-      read,
-      one => !one || one.state === 'incomplete',
+    const options = { label: `restore of ${name}`, stopsAtFault: true }
+    await followTask(api, begun.task, flags.json ? null : text => this.note(text), options).catch(
+      async thrown => {
+        const left = (await api.call('backup.status')).restores.find(one => one.volume === name)
+        if (left?.state !== 'incomplete') throw (!left && (await failureOf(api, begun))) || thrown
+        throw new ShoalError(
+          'would_lose_data',
+          `${name} was restored without ${formatRanges(left.missing)}`,
+          {
+            next: `check its content before you rely on it; to dismiss the warning: shoal backup cancel ${name}`,
+            data: { missing: left.missing },
+          },
+        )
+      },
     )
-    if (left)
-      throw new ShoalError(
-        'would_lose_data',
-        `${name} was restored without ${formatRanges(left.missing)}`,
-        {
-          next: `check its content before you rely on it; to dismiss the warning: shoal backup cancel ${name}`,
-          data: { missing: left.missing },
-        },
-      )
-    const failure = await failureOf(api, begun)
-    if (failure) throw failure
     const note = into === 'rollback' ? `; its earlier content is ${snapshot}` : ''
     this.print(
       flags.json,

@@ -2,7 +2,7 @@ import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { followJob } from '../../cli/follow-job.ts'
+import { followTask } from '../../cli/follow-task.ts'
 import { formatRanges } from '../../cli/format/sites.ts'
 import { parseBackupName, parseLimit } from '../../cli/parse/site-flags.ts'
 import { parsePositiveDuration } from '../../common/duration.ts'
@@ -85,25 +85,10 @@ export default class BackupVerify extends ShoalCommand {
       })
     }
     const test = await api.call('backup.test_restore', { body: { target, volume } })
-    // The request may have run on a voter, whose state can be ahead. A lookup that misses catches up.
-    await api.call('volume.show', { params: { name: test.volume } }).catch(() => undefined)
-    const read = async () =>
-      (await api.call('backup.status')).restores.find(one => one.volume === test.volume)
-    await followJob(isJson ? null : `test restore of ${volume}`, read, one => !one)
+    const options = { label: `test restore of ${volume}`, stopsAtFault: true }
+    await followTask(api, test.task, isJson ? null : text => this.note(text), options)
     const all = await api.call('backup.list', { params: { name: target }, query: { volume } })
     const backup = all.find(one => one.name === test.backup)
-    // A note states its time in whole seconds.
-    const hasPassed = Date.parse(backup?.tested_at ?? '') + 1_000 > Date.parse(test.started_at)
-    if (backup?.state === 'damaged') {
-      throw new ShoalError('would_lose_data', `backup ${test.backup} is damaged`, {
-        next: `take a new one: shoal backup create ${volume} --to ${target} --full`,
-      })
-    }
-    if (!hasPassed) {
-      throw new ShoalError('conflict', `the test restore of ${test.backup} did not finish`, {
-        next: 'it was cancelled, or an event has the reason: shoal event list',
-      })
-    }
     this.print(isJson, backup, () => `${test.backup} restores to the content of its snapshot`)
   }
 
@@ -161,7 +146,7 @@ async function* verifyAll(api: ApiClient, backups: Backup[]): AsyncGenerator<[Ba
     const { target, volume, snapshot } = batch.at(-1)!
     const names = batch.slice(0, -1).map(one => one.snapshot)
     const body = { target, volume, snapshot, ...(names.length > 0 && { earlier: names }) }
-    const { earlier = [], ...last } = await api.call('backup.verify', { body })
+    const { earlier = [], task: _, ...last } = await api.call('backup.verify', { body })
     for (const [at, result] of [...earlier, last].entries()) yield [batch[at]!, result]
   }
 }

@@ -3,10 +3,7 @@ import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatDiskCheck } from '../../cli/format/scrub.ts'
 import { idArg } from '../../cli/parse/id-arg.ts'
-import { sleep } from '../../common/clock.ts'
-import { Progress } from '../../common/text/progress.ts'
-
-const pollMs = 300
+import { follow } from '../../common/follow.ts'
 
 export default class DiskScrub extends ShoalCommand {
   static override summary = 'Verify and repair all data on a disk of this peer'
@@ -26,12 +23,10 @@ export default class DiskScrub extends ShoalCommand {
     const params = { id: args.id }
     let check: Reply<'disk.check'> = await api.call('disk.check', { params })
     const query = { id: check.id! }
-    const progress = new Progress(`disk ${args.id}`, 'bytes')
-    while (flags.wait && check.result === null) {
-      await sleep(pollMs)
-      check = await api.call('disk.checked', { params, query })
-      if (check.running && !flags.json) progress.update(check.running.done, check.running.total)
-    }
+    const label = flags.json ? null : `disk ${args.id}`
+    const read = () => api.call('disk.checked', { params, query })
+    if (flags.wait)
+      check = await follow(read, now => (now.result ? null : { label, progress: now.running }))
     this.print(flags.json, check, () => formatDiskCheck(args.id, check))
   }
 }

@@ -1,7 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import type { Body } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { followMirror } from '../../cli/follow-job.ts'
+import { followMirror } from '../../cli/follow-task.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { limitFlag, parseLimit } from '../../cli/parse/site-flags.ts'
 import { createOnce, ifAbsentFlag, named } from '../../cli/repeatable.ts'

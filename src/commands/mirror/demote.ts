@@ -2,7 +2,7 @@ import { Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import type { ConfirmValues } from '../../cli/confirm.ts'
-import { followMirror } from '../../cli/follow-job.ts'
+import { followMirror } from '../../cli/follow-task.ts'
 import { mirrorArgs } from '../../cli/parse/site-flags.ts'
 
 export default class MirrorDemote extends ShoalCommand {

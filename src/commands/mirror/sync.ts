@@ -1,6 +1,6 @@
 import { Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { followMirror } from '../../cli/follow-job.ts'
+import { followMirror } from '../../cli/follow-task.ts'
 import { mirrorArgs } from '../../cli/parse/site-flags.ts'
 
 export default class MirrorSync extends ShoalCommand {

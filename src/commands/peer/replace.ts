@@ -1,10 +1,10 @@
 import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import { ChangeCommand, changeFlags, describeRisks, tryForecast } from '../../cli/change-command.ts'
-import { followSweep } from '../../cli/follow-sweep.ts'
+import { sightingOf } from '../../cli/follow-task.ts'
 import { hasCode } from '../../cli/repeatable.ts'
 import { ShoalError } from '../../common/errors.ts'
-import { Progress } from '../../common/text/progress.ts'
+import { follow } from '../../common/follow.ts'
 
 export default class PeerReplace extends ChangeCommand {
   static override summary = 'Replace a dead or a working peer by one that has joined'
@@ -39,9 +39,16 @@ export default class PeerReplace extends ChangeCommand {
     await this.confirmDestructive([...plan.effects, ...risks].join('; '), args.old, flags)
     const started = await api.call('peer.replace', { ...input, query: {} })
     const { task } = started
-    while (flags.wait && !(await isRemoved(api, args.old, task))) {
-      const progress = flags.json ? null : new Progress(`replacement of ${args.old}`, 'items')
-      await followSweep(api, task, progress, text => this.note(text))
+    if (flags.wait) {
+      // The outcome would never reach the old peer, to which this command may be connected.
+      const read = async () => (await api.call('task.list')).find(one => one.id === task)
+      const label = flags.json ? null : `replacement of ${args.old}`
+      await follow(
+        read,
+        row => (row ? sightingOf(row, label) : null),
+        text => this.note(text),
+      )
+      await requireRemoved(api, args.old)
     }
     this.print(flags.json, started, () =>
       flags.wait
@@ -51,19 +58,14 @@ export default class PeerReplace extends ChangeCommand {
   }
 }
 
-/**
- * Returns whether the replacement task has ended and has removed the old peer.
- * @throws ShoalError `conflict` if the peer remains although its task has ended.
- */
-async function isRemoved(api: ApiClient, name: string, task: string): Promise<boolean> {
-  const isRunning = (await api.call('task.list')).some(one => one.id === task)
-  if (isRunning) return false
+/** @throws ShoalError `conflict` if the old peer remains although its task has ended. */
+async function requireRemoved(api: ApiClient, name: string): Promise<void> {
   const peer = await api.call('peer.show', { params: { name } }).catch(thrown => {
     // The command may be connected to the removed peer itself.
     if (hasCode(thrown, 'not_found', 'no_cluster')) return undefined
     throw thrown
   })
-  if (!peer || peer.state === 'out') return true
+  if (!peer || peer.state === 'out') return
   throw new ShoalError('conflict', `the replacement of ${name} was cancelled`, {
     next: 'repeat the command to start it again',
   })

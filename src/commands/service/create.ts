@@ -1,7 +1,8 @@
 import { Args, Flags } from '@oclif/core'
+import type { ApiClient } from '../../api/client.ts'
 import type { Body } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { followFirstStart } from '../../cli/follow-service.ts'
+import { followTask } from '../../cli/follow-task.ts'
 import { formatService } from '../../cli/format/shares.ts'
 import { accessFlags, listFlag } from '../../cli/parse/iscsi-flags.ts'
 import { probeFlag } from '../../cli/parse/share-flags.ts'
@@ -103,7 +104,7 @@ export default class ServiceCreate extends ShoalCommand {
       create: () =>
         api.call('service.create', { body }).catch(thrown => {
           if (!(thrown instanceof ShoalError && thrown.data?.is_starting)) throw thrown
-          return followFirstStart(api, name, text => this.note(text))
+          return this.#followStart(api, name, thrown.data.task as string | undefined)
         }),
     })
     this.print(flags.json, service, () => formatService(service))
@@ -111,5 +112,17 @@ export default class ServiceCreate extends ShoalCommand {
       this.note(
         `the service has one peer, and fails with it; next: shoal service set ${name} --add-peer NAME`,
       )
+  }
+
+  /** Returns the service once it is served. It is deleted if it fails to start on all of its peers. */
+  async #followStart(api: ApiClient, name: string, task: string | undefined) {
+    this.note(`service ${name} is still starting; if you interrupt this command, it keeps trying`)
+    const params = { name }
+    await followTask(api, task, text => this.note(text)).catch(async thrown => {
+      const hasFailed = thrown instanceof ShoalError && thrown.data?.task !== undefined
+      if (hasFailed) await api.call('service.delete', { params })
+      throw thrown
+    })
+    return api.call('service.show', { params })
   }
 }

@@ -1,7 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { followShareTask } from '../../cli/follow-share-task.ts'
-import { ShoalError } from '../../common/errors.ts'
+import { followTask } from '../../cli/follow-task.ts'
+import { follow } from '../../common/follow.ts'
 
 export default class ShareCheck extends ShoalCommand {
   static override summary = 'Check the file system of a share, or repair it'
@@ -33,16 +33,17 @@ export default class ShareCheck extends ShoalCommand {
       discard_journal: flags['discard-journal'] === true,
       force: flags.force === true,
     }
-    const task = await api.call('share.check', { params: args, body })
-    const outcome = await followShareTask(api, task, text => this.note(text))
-    if (outcome.result === 'damaged') {
-      throw new ShoalError('io', `share ${args.name} is damaged`, {
-        why: `on ${outcome.peer}, ${outcome.message}`,
-        next: flags.repair
-          ? 'repeat the repair, or roll back to a snapshot'
-          : `shoal share check ${args.name} --repair`,
+    const { task } = await api.call('share.check', { params: args, body })
+    // Unlike `share.show`, a list does not contact the serving peer.
+    const read = async () => (await api.call('share.list')).find(one => one.volume === args.name)
+    const untilRestarted = () =>
+      follow(read, share => {
+        const isStarting =
+          share?.state === 'down' && share.peers.some(one => one.state === 'starting')
+        return isStarting ? { label: null } : null
       })
-    }
+    await followTask(api, task, text => this.note(text)).finally(untilRestarted)
+    const outcome = (await read())!.last_check!
     this.print(flags.json, outcome, () => `${outcome.peer}: ${outcome.message}`)
   }
 }

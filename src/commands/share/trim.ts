@@ -1,6 +1,6 @@
 import { Args } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { followShareTask } from '../../cli/follow-share-task.ts'
+import { followTask } from '../../cli/follow-task.ts'
 
 export default class ShareTrim extends ShoalCommand {
   static override summary = 'Return the space of deleted files in a share to the pool'
@@ -13,8 +13,9 @@ export default class ShareTrim extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ShareTrim)
     const api = this.client(flags)
-    const task = await api.call('share.trim', { params: args })
-    const outcome = await followShareTask(api, task, text => this.note(text))
+    const { task } = await api.call('share.trim', { params: args })
+    await followTask(api, task, text => this.note(text))
+    const outcome = (await api.call('share.show', { params: args })).last_trim!
     this.print(flags.json, outcome, () => `${outcome.peer}: ${outcome.message}`)
   }
 }

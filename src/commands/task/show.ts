@@ -24,7 +24,12 @@ export default class TaskShow extends ShoalCommand {
     const { args, flags } = await this.parse(TaskShow)
     const api = this.client(flags)
     const params = { id: args.id }
-    let task = await api.call('task.show', { params })
+    let task = await api.call('task.show', { params }).catch(thrown => {
+      // A name finds only a running task, and the one to wait for may have ended already.
+      const last = flags.wait && thrown instanceof ShoalError ? thrown.data?.task : undefined
+      if (typeof last !== 'string') throw thrown
+      return api.call('task.show', { params: { id: last } })
+    })
     if (flags.wait && (task.task ?? task.started_at) === undefined) {
       throw new ShoalError('usage', `${task.id} keeps no outcome to wait for`, {
         why: 'it follows from the state of the cluster or from a schedule',

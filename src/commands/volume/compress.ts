@@ -1,8 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { untilCompressed } from '../../common/compression-wait.ts'
-import { ShoalError } from '../../common/errors.ts'
+import { followTask } from '../../cli/follow-task.ts'
 import { formatSize } from '../../common/units.ts'
 
 export default class VolumeCompress extends ShoalCommand {
@@ -24,13 +23,10 @@ export default class VolumeCompress extends ShoalCommand {
     let view = await api.call('volume.compress', { params })
     if (!flags.wait)
       return this.print(flags.json, view, () => `compressing: shoal volume show ${args.name}`)
-    view = await untilCompressed(view, () => api.call('volume.compression', { params }))
+    await followTask(api, view.task, flags.json ? null : text => this.note(text))
+    view = await api.call('volume.compression', { params })
     if (view.silent_disks.length > 0)
       this.note(`no reply from disks ${view.silent_disks.join(', ')}; they may not have finished`)
-    if (!view.compressed)
-      throw new ShoalError('conflict', `compression of ${args.name} was switched off meanwhile`, {
-        next: `switch it on again: shoal volume set ${args.name} --compress`,
-      })
     this.print(flags.json, view, () => formatResult(view))
   }
 }

@@ -2,11 +2,8 @@ import { Args, Flags } from '@oclif/core'
 import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatScrub, formatWaitingDisks, scrubProgress } from '../../cli/format/scrub.ts'
-import { sleep } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
-import { Progress } from '../../common/text/progress.ts'
-
-const pollMs = 300
+import { follow } from '../../common/follow.ts'
 
 export default class VolumeScrub extends ShoalCommand {
   static override summary = 'Verify and repair every replica of a volume'
@@ -29,19 +26,16 @@ export default class VolumeScrub extends ShoalCommand {
     const api = this.client(flags)
     const params = { name: args.name }
     let scrub: Reply<'volume.scrub'> = await api.call('volume.scrub', { params })
-    let lastWaiting = ''
-    const progress = new Progress(`scrub of ${args.name}`, 'bytes')
-    while (flags.wait && !scrub.is_done) {
-      await sleep(pollMs)
-      const now = await api.call('volume.scrubbed', { params, query: { id: scrub.id } })
-      if (!now) throw scrubExpired(scrub.id, args.name)
-      scrub = now
-      const waiting = formatWaitingDisks(scrub)
-      if (waiting !== lastWaiting && waiting !== '') this.note(waiting)
-      lastWaiting = waiting
-      const sum = scrubProgress(scrub)
-      if (sum?.total && !flags.json) progress.update(sum.done, sum.total)
+    const { id } = scrub
+    const read = async () => {
+      const now = await api.call('volume.scrubbed', { params, query: { id } })
+      if (!now) throw scrubExpired(id, args.name)
+      return now
     }
+    const label = flags.json ? null : `scrub of ${args.name}`
+    const describe = (now: typeof scrub) =>
+      now.is_done ? null : { label, progress: scrubProgress(now), stall: formatWaitingDisks(now) }
+    if (flags.wait) scrub = await follow(read, describe, text => this.note(text))
     this.print(flags.json, scrub, () => formatScrub(scrub))
   }
 }

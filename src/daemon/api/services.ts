@@ -170,7 +170,7 @@ export function buildServices(init: ServicesInit): Services {
     ...hardwareServices(init),
     diskHealth,
     policies: new Policies(cluster, presenceOf),
-    ...monitoringServices(init, capacity, usage, ofTasks.tasks),
+    ...monitoringServices(init, capacity, usage),
     volumes,
     compression: new Compression(cluster),
     recycleBin,
@@ -333,12 +333,7 @@ function attachmentServices(init: ServicesInit, forwarder: Forwarder) {
 }
 
 /** Creates the services that measure the cluster and report on it. */
-function monitoringServices(
-  init: ServicesInit,
-  capacity: Capacity,
-  usage: MeasureVolumes,
-  tasks: Services['tasks'],
-) {
+function monitoringServices(init: ServicesInit, capacity: Capacity, usage: MeasureVolumes) {
   const { cluster, clock, paths, peer, self } = init
   const stats = statsService(init)
   const urls = new SealedUrls(cluster, { deliver, random: systemRandom, selfId: () => peer.peerId })
@@ -355,7 +350,6 @@ function monitoringServices(
       selfId: () => peer.peerId,
       measure: windowMs => stats.measure(windowMs),
       capacity: () => capacity.ofPolicies(),
-      tasks,
     }),
     volumeSearch: new VolumeSearch(cluster, {
       clock,

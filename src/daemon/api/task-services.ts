@@ -86,10 +86,11 @@ export function taskServices(init: ServicesInit, parts: Parts) {
       jobs: (state, restores) => sites.restorer.jobs(state, restores),
     }),
     sites.targetRestores.kind,
+    sites.verifier.tasks.kind,
     sites.clusterRestores.kind,
     projectRemovals.kind,
   ] as unknown as TaskKind[]
-  const recorded = new RecordedTasks(cluster, kinds)
+  const recorded = new RecordedTasks(cluster, kinds, selfId)
   const controlled = { ...parts, protection: sites.tasks, recorded }
   const list = () => allTasks(cluster, peer, controlled)
   const runningScrubs = async () => (await readDiskReports(cluster, peer)).scrubs()

@@ -3,7 +3,7 @@
 
 import { ShoalError } from '../../common/errors.ts'
 import { ProgressMeter } from '../../common/progress-meter.ts'
-import { type ClusterState, peerName } from '../../data/state.ts'
+import type { ClusterState } from '../../data/state.ts'
 import { backupJobs, hasWork } from '../../state/backup-queue.ts'
 import {
   type ClusterRestoreRecord,
@@ -13,7 +13,6 @@ import {
 import type { TaskView } from '../tasks/task-view.ts'
 import type { Backups } from './backups/backups.ts'
 import { backupJobViews, restoreView, verifyJobView } from './backups/job-views.ts'
-import { manualVerifications } from './backups/manual-verifications.ts'
 import { cancelledRebuild } from './backups/restoring/cluster-restore-task.ts'
 import type { ClusterRestores } from './backups/restoring/cluster-restores.ts'
 import type { SiteContext } from './jobs/job.ts'
@@ -133,18 +132,6 @@ export class ProtectionTasks {
         refusal: {
           why: restartReason,
           next: `end the periodic verification: shoal backup verify ${job.target} --every never`,
-        },
-      })),
-      ...manualVerifications(state, nowMs).map(({ target, volume, peer, progress }) => ({
-        view: viewOf('verify', `${volume}@${target}`, `the backups of ${volume} in ${target}`, {
-          state: 'running',
-          progress,
-          error: null,
-          peer: peerName(state, peer),
-        }),
-        refusal: {
-          why: 'it belongs to a command that is waiting for it',
-          next: 'interrupt that "shoal backup verify" with Ctrl-C',
         },
       })),
       ...senders.filter(isTask).map(mirror => ({

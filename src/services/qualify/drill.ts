@@ -181,6 +181,11 @@ export class Drill {
     return countLost(await workload.readBack(), acknowledged)
   }
 
+  /** Returns whether this peer takes part in a drill with the scratch volume `own`. */
+  async writesTo(own: string): Promise<boolean> {
+    return (await this.#load())?.own === own
+  }
+
   /** Stops the writer, and deletes the file. Idempotent. */
   async end(): Promise<void> {
     this.#writer?.stop()

@@ -1,5 +1,5 @@
-// Shows and cancels the tasks that have a record, and their outcomes. The other tasks are derived from the
-// state of what they work on. `TaskControl` combines both.
+// Tracks, shows and cancels the tasks that have a record, and their outcomes. The other tasks are derived
+// from the state of what they work on. `TaskControl` combines both.
 
 import { ShoalError } from '../../common/errors.ts'
 import type { Caller } from '../../common/roles.ts'
@@ -8,6 +8,9 @@ import type { ClusterState } from '../../data/state.ts'
 import {
   cancelTask,
   isVisibleWith,
+  type NewTask,
+  newTaskId,
+  startTask,
   type TaskOutcome,
   taskName,
   taskOutcomes,
@@ -26,10 +29,40 @@ export class RecordedTasks {
   readonly #cluster: ClusterPort
   /** All kinds of tasks. */
   readonly kinds: readonly TaskKind[]
+  /** Returns the ID of this peer, which runs the tasks that it starts. */
+  readonly selfId: () => number | null
 
-  constructor(cluster: ClusterPort, kinds: readonly TaskKind[]) {
+  constructor(cluster: ClusterPort, kinds: readonly TaskKind[], selfId: () => number | null) {
+    this.selfId = selfId
     this.#cluster = cluster
     this.kinds = kinds
+  }
+
+  /**
+   * Starts a task on this peer for work that has already begun outside the cluster state, and returns its
+   * ID. If it cannot be recorded, as without a leader, the work continues without one.
+   */
+  async track<Data>(
+    name: string,
+    task: Pick<NewTask<Data>, 'kind' | 'title' | 'data'>,
+  ): Promise<string | undefined> {
+    if (!(await this.#cluster.state()).reachable) return undefined
+    const own = { ...task, id: newTaskId(name), peer: this.selfId()!, destinations: [] }
+    const started = this.#cluster.change(state => startTask(state, own))
+    return started.then(
+      () => own.id,
+      () => undefined,
+    )
+  }
+
+  /** Returns the latest outcome of a task that was known by `name`. */
+  async lastOutcome(name: string, prefix: Caller['prefix']): Promise<TaskView | undefined> {
+    const state = await this.#cluster.state()
+    const [last] = [...taskOutcomes.all(state).values()]
+      .filter(one => taskName(one.id) === name || one.other_names?.includes(name))
+      .filter(one => isVisibleWith(state, prefix, one))
+      .sort((a, b) => b.ended_ms - a.ended_ms)
+    return last && outcomeView(last)
   }
 
   /** Returns the unfinished tasks, except those whose work is listed by itself. */
@@ -138,8 +171,7 @@ function viewOf(state: ClusterState, task: Task): TaskView {
   }
 }
 
-/** Presents the outcome of a task. */
-export function outcomeView(outcome: TaskOutcome): TaskView {
+function outcomeView(outcome: TaskOutcome): TaskView {
   const { id, kind, title, state, error, result } = outcome
   const endings = { done: 'has succeeded', cancelled: 'was cancelled', failed: 'has failed' }
   return {

@@ -13,6 +13,13 @@ const TaskErrorSchema = Model('TaskError', {
   hint: Nullable(Type.String()),
 })
 
+/** The field of a reply that names the task which its request has started. */
+export const startedTask = {
+  task: Type.Optional(
+    Type.String({ description: 'in the reply to the start: the ID for GET /v1/tasks/{id}' }),
+  ),
+}
+
 /** A background task. `done` and `total` are in `unit`. */
 export const TaskSchema = Model('Task', {
   id: Type.String(),

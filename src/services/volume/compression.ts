@@ -1,14 +1,24 @@
 // Has the stores compress a volume at once, and shows their progress. The API routes call this service.
+
 import type { Static } from 'typebox'
 import { sleep } from '../../common/clock.ts'
 import { checkCompressible } from '../../common/compressible.ts'
 import { untilCompressed } from '../../common/compression-wait.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { isCompressed, isEncrypted, pgsOf, placementsOf } from '../../data/state.ts'
-import type { Commit } from '../../data/transaction.ts'
+import {
+  type ClusterState,
+  isCompressed,
+  isEncrypted,
+  pgsOf,
+  placementsOf,
+} from '../../data/state.ts'
+import type { Commit, Write } from '../../data/transaction.ts'
+import { newTaskId, startTask } from '../../state/documents/tasks.ts'
 import { findVolume, type VolumeInState } from '../../state/lookups.ts'
 import { volumeById } from '../../state/sites.ts'
+import { compressTask } from './compress-task.ts'
+import type { Starter } from './rewrite-tasks.ts'
 import type { CompressionSchema } from './schemas.ts'
 import { usageOf } from './usage.ts'
 import { measuredUsage } from './volume-view.ts'
@@ -34,18 +44,32 @@ export class Compression {
    * Makes the stores compress the volume's data without waiting for it to be cold.
    * @throws ShoalError `usage` for a thick or encrypted volume; `conflict` if compression is off.
    */
-  async start(name: string): Promise<CompressionView> {
+  async start(name: string, starter: Starter): Promise<CompressionView> {
     await this.#settle(findVolume(await this.#cluster.state(), name).id, commandPollsMax)
-    return this.#request(name)
+    const id = newTaskId(`compress-${name}`)
+    const task = {
+      id,
+      kind: compressTask,
+      title: `the compression of ${name}`,
+      destinations: [],
+      ...starter,
+    }
+    const view = await this.#request(name, (state, volume) => [
+      startTask(state, { ...task, data: { volume } }),
+    ])
+    return { ...view, task: id }
   }
 
-  async #request(name: string): Promise<CompressionView> {
+  async #request(
+    name: string,
+    more: (state: ClusterState, volume: number) => Write[] = () => [],
+  ): Promise<CompressionView> {
     const requested = await this.#cluster.change(state => {
       const volume = findVolume(state, name)
       checkCompressible({ compress: true, encrypt: isEncrypted(volume), thick: volume.is_thick })
       if (!isCompressed(volume)) throw notCompressed(name)
       return {
-        writes: { type: 'pack_volume', volume: volume.id },
+        writes: [{ type: 'pack_volume', volume: volume.id } as const, ...more(state, volume.id)],
         reply: ({ state }: Commit) => ({ state, volume: findVolume(state, name) }),
       }
     })

@@ -11,6 +11,7 @@ import {
   SnapshotLimit,
 } from '../../common/schemas.ts'
 import { volumeSettings } from '../../common/settings/volume.ts'
+import { startedTask } from '../tasks/schemas.ts'
 import { absenceCauses } from './redundancy.ts'
 
 /** The schema of `Fill`. */
@@ -45,6 +46,7 @@ export const CompressionSchema = Model('Compression', {
     description: 'the disks that have not finished the last request to compress the volume',
   }),
   silent_disks: Type.Array(Type.Integer(), { description: 'the in-sync disks that did not reply' }),
+  ...startedTask,
 })
 
 /** The schema of `SchemeView`. */
@@ -199,6 +201,7 @@ export const ScrubSchema = Model('Scrub', {
   asked_at: Type.String(),
   is_done: Type.Boolean(),
   disks: Type.Array(DiskScrubSchema),
+  ...startedTask,
 })
 
 /** The schema of `CheckView`. */
@@ -214,6 +217,7 @@ export const CheckSchema = Model('DiskCheck', {
     }),
   ),
   result: Nullable(ScrubResult),
+  ...startedTask,
 })
 
 /** The schema of `AttachmentView`. */

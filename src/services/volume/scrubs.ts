@@ -6,12 +6,16 @@ import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { LocalDisk } from '../../data/protocol.ts'
 import { type ClusterState, type DiskRecord, peerName, pgsOf } from '../../data/state.ts'
+import type { Commit } from '../../data/transaction.ts'
 import { LossRecorder } from '../../state/documents/accepted-loss.ts'
+import { newTaskId, startTask } from '../../state/documents/tasks.ts'
 import { findIntactVolume } from '../../state/lookups.ts'
 import { isScrubPaused, type RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
 import { type Damage, damageOf } from './health/lost-blocks.ts'
 import { type LostRanges, lostRangesOf } from './health/lost-ranges.ts'
+import type { Starter } from './rewrite-tasks.ts'
 import type { CheckSchema } from './schemas.ts'
+import { volumeScrubTask } from './scrub-task.ts'
 import { inheritedPolicies, type ScrubView, scrubOf } from './scrub-view.ts'
 
 /** The state of a disk check. `done` and `total` are bytes. */
@@ -32,17 +36,32 @@ export class Scrubs {
   }
 
   /** Requests a scrub of the named volume, and returns without waiting for it. */
-  async start(name: string): Promise<ScrubView> {
-    const state = await this.#cluster.state()
-    const volume = findIntactVolume(state, name)
-    const policies = [volume.policy, ...inheritedPolicies(state, volume)]
-    const members = policies.flatMap(policy => pgsOf(state, policy)).flatMap(pg => pg.in_sync)
-    refusePaused(state, new Set(members))
-    const { scrub } = await this.#cluster.data.request('volume.scrub', { volume: name })
-    this.#cluster.invalidate()
-    const view = await this.show(name, scrub)
-    if (view) return view
-    throw new ShoalError('internal', `scrub ${scrub} of ${name} is missing from the event log`)
+  start(name: string, starter: Starter): Promise<ScrubView> {
+    const id = newTaskId(`scrub-volume-${name}`)
+    return this.#cluster.change(state => {
+      const volume = findIntactVolume(state, name)
+      const policies = [volume.policy, ...inheritedPolicies(state, volume)]
+      const members = policies.flatMap(policy => pgsOf(state, policy)).flatMap(pg => pg.in_sync)
+      refusePaused(state, new Set(members))
+      const after = state.scrubs.findLast(one => one.volume === volume.id)?.id ?? 0
+      const task = {
+        id,
+        kind: volumeScrubTask,
+        title: `the scrub of ${name}`,
+        destinations: [],
+        ...starter,
+      }
+      return {
+        writes: [
+          { type: 'request_scrub', volume: volume.id } as const,
+          startTask(state, { ...task, data: { volume: volume.id, after } }),
+        ],
+        reply: (commit: Commit) => ({
+          ...scrubOf(commit.state, volume, { id: null, running: [] })!,
+          task: id,
+        }),
+      }
+    })
   }
 
   async show(name: string, id: number | null): Promise<ScrubView | null> {

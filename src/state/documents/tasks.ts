@@ -16,6 +16,7 @@ import { type Destination, reachOf, refuseLostProjects } from './task-destinatio
 const textLengthMax = 1_000
 /** The longest message of an event, in characters. */
 const eventLengthMax = 340
+const otherNamesMax = 32
 
 /** What a task and its outcome have in common. */
 export interface TaskHeader {
@@ -24,6 +25,8 @@ export interface TaskHeader {
   kind: string
   /** Says what the task does, such as "the import of db". */
   title: string
+  /** The further names under which its work is listed, such as those of the other volumes of a group. */
+  other_names?: string[]
   /**
    * Set if a token with a prefix has started it. The ID of the project tells that from a later one with the
    * same prefix.
@@ -82,7 +85,7 @@ export const taskOutcomes = new Collection<TaskOutcome>('task-outcome')
 
 /** What a request states about the task that it starts. */
 export interface NewTask<Data>
-  extends Pick<TaskRecord<Data>, 'title' | 'data' | 'peer' | 'is_automatic'> {
+  extends Pick<TaskRecord<Data>, 'title' | 'other_names' | 'data' | 'peer' | 'is_automatic'> {
   /** The ID, from `newTaskId`. */
   id: string
   /** Its `TaskKind`. The name alone will do if no step has a check. */
@@ -101,6 +104,12 @@ export interface NewTask<Data>
 /** Returns a new ID for a task with a `name` such as `import-db`. */
 export function newTaskId(name: string): string {
   return `${name}~${systemRandom.hex(6)}`
+}
+
+/** Returns the field for those of `names` that the ID of a task lacks. A large group keeps only its first. */
+export function otherNames(id: string, names: string[]): Pick<TaskHeader, 'other_names'> {
+  const other_names = names.filter(name => name !== taskName(id)).slice(0, otherNamesMax)
+  return other_names.length > 0 ? { other_names } : {}
 }
 
 /** Returns the name in the ID of a task. */
@@ -170,8 +179,15 @@ export function tasksOfKind<Data>(state: ClusterState, kind: string): TaskRecord
 
 /** Returns the writes that replace a task by its outcome. A failure also becomes an event. */
 export function endTask(state: ClusterState, task: TaskRecord, ending: Ending): Write[] {
-  const { id, kind, title, owner, started_ms } = task
-  const header = { id, kind, title, ...(owner && { owner }), started_ms }
+  const { id, kind, title, owner, other_names, started_ms } = task
+  const header = {
+    id,
+    kind,
+    title,
+    ...(owner && { owner }),
+    ...(other_names && { other_names }),
+    started_ms,
+  }
   const outcome = { ...header, ...ending, ended_ms: state.time_ms }
   const writes: Write[] = [taskRecords.write(state, id, undefined), ...awaitVolumes(state, id, [])]
   if (!task.is_automatic) writes.push(taskOutcomes.write(state, id, outcome))

@@ -62,6 +62,17 @@ test('a download runs without privileges, shows no secret, and can be cancelled'
   assert.match(await site.run('task show import-slow', exitCode.notFound), `task show ${task}`)
 })
 
+test('the name of a task that has ended finds its outcome, but only for a wait', async () => {
+  await site.run('volume create checked --size 1MiB')
+  await site.run('volume scrub checked --wait')
+  const show = 'task show scrub-volume-checked'
+  for (let count = 0; count < 2; count++)
+    assert.match(await site.run(`${show} --wait`), 'the scrub of checked has succeeded')
+  assert.match(await site.run(show, exitCode.notFound), 'no task scrub-volume-checked is running')
+  assert.match(await site.run('task show import-slow --wait', exitCode.conflict), 'was cancelled')
+  await site.run('volume delete checked --purge --confirm checked')
+})
+
 test('an error names the source of an image, and no temporary file', async () => {
   const page = gzipSync('<html>Please sign in.</html>')
   const server = createServer((_, response) => void response.end(page))

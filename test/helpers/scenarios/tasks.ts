@@ -9,6 +9,7 @@ import * as assert from 'uvu/assert'
 import type { ApiClient } from '../../../src/api/client.ts'
 import type { Reply } from '../../../src/api/contract.ts'
 import { stopPeer } from '../../../src/clients/demo/peer-process.ts'
+import { scratchLabel, scratchPrefix } from '../../../src/common/labels.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
 import { apiOf, createPolicy } from '../cluster/api.ts'
 import { tool } from '../cluster/demo-cluster.ts'
@@ -22,7 +23,7 @@ type Task = Reply<'task.show'>
 /** One run of a task, whose objects are called `name`. */
 export interface TaskRun {
   /** Sends the request through `api`, which is that of p2. */
-  start: (api: ApiClient) => Promise<{ task: string | null }>
+  start: (api: ApiClient) => Promise<{ task?: string | null }>
   /** Checks that the task has done its work, or has left nothing behind. */
   check: (outcome: Task) => Promise<void>
 }
@@ -108,6 +109,46 @@ export const scenarios: Record<string, Scenario> = {
         assert.is(state, 'done', message!)
         assert.equal(result, { made: 2, total: 2 })
         assert.equal((await site.api.call('cluster_file.plan', { body })).changes, [])
+      },
+    }
+  },
+  'check_disk of a working disk': async site => {
+    const params = { id: (await diskOfP2(site)).id }
+    return {
+      start: api => api.call('disk.check', { params }),
+      check: async ({ state, message, result }) => {
+        // A data process forgets its checks when it restarts.
+        if (state === 'done') assert.is(result!.bad, 0)
+        else assert.match(message!, 'is not running and has no result')
+      },
+    }
+  },
+  'compress of a volume': async (site, name) => {
+    await site.run(`volume create ${name} --size 1MiB --compress`)
+    return {
+      start: api => api.call('volume.compress', { params: { name } }),
+      check: async ({ state, message }) => assert.is(state, 'done', message!),
+    }
+  },
+  'drill on one peer': async (site, name) => {
+    const own = scratchPrefix + name
+    const p2 = apiOf(site.peer('p2').server)
+    await site.run(`volume create ${own} --size 8MiB --label ${scratchLabel}=drill`)
+    await p2.call('export.create', { body: { volume: own, kind: 'nbd' } })
+    const end = () => until('the end', () => p2.call('qualify.end_drill').then(() => true))
+    return {
+      start: api =>
+        api.call('qualify.start_drill', { body: { volumes: [], own } }).finally(() => void end()),
+      check: async ({ state, message }) => assert.is(state, 'done', message!),
+    }
+  },
+  'scrub_volume of a volume': async (site, name) => {
+    await site.run(`volume create ${name} --size 1MiB`)
+    return {
+      start: api => api.call('volume.scrub', { params: { name } }),
+      check: async ({ state, message, result }) => {
+        assert.equal([state, result?.bad], ['done', 0], message!)
+        assert.ok((await site.api.call('volume.scrubbed', { params: { name } }))!.is_done)
       },
     }
   },

@@ -80,7 +80,7 @@ test.before.each(async () => {
   const { cluster, loops } = fixture
   calls = []
   second = async () => undefined
-  tasks = new RecordedTasks(cluster, [kind])
+  tasks = new RecordedTasks(cluster, [kind], () => 1)
   startRunner({ cluster, loops, kinds: [kind] })
 })
 test.after.each(async () => {

@@ -1,7 +1,6 @@
 // Tests how the other operations of a cluster treat a workload, against the real state machine.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { followFirstStart } from '../../../src/cli/follow-service.ts'
 import type { MirrorRecord, ServicePhase } from '../../../src/data/state.ts'
 import { DomainVolumes } from '../../../src/drivers/hypervisors/libvirt.ts'
 import { forgetUsers } from '../../../src/filesystems/device-users.ts'
@@ -262,23 +261,8 @@ test('a new service is deleted if its peers fail one long after the other', asyn
   await report(2, 'failed', 'it has timed out')
   assert.is((await failed).message, 'service pg failed to start')
   assert.is(await current(), undefined)
-})
-
-test('the command follows a slow first start to its end', async () => {
-  const follow = async (...rounds: string[]) => {
-    let isDeleted = false
-    const call = async (operation: string) => {
-      isDeleted ||= operation === 'service.delete'
-      const states = rounds.shift()?.split(' ') ?? []
-      const peers = states.map((state, at) => ({ name: `p${at}`, state, error: null }))
-      return { state: states.includes('serving') ? 'serving' : 'down', peers }
-    }
-    const followed = followFirstStart({ call } as never, 'pg', () => undefined, 0)
-    return [await followed.then(one => one.state, String), isDeleted].join()
-  }
-  const start = ['starting standby', 'failed starting', 'standby starting']
-  assert.is(await follow(...start, 'standby serving'), 'serving,false')
-  assert.match(await follow(...start, 'starting failed'), /failed to start,true$/)
+  const [outcome] = await fixture.api.call('trend.tasks')
+  assert.match(outcome!.message!, 'the first start of service pg has failed')
 })
 
 test.run()

@@ -17,7 +17,6 @@ import {
   type Series,
   type Space,
 } from '../../../src/services/monitoring/trends/series.ts'
-import { observeTasks, type TaskLog } from '../../../src/services/monitoring/trends/task-log.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
 import { until } from '../../helpers/until.ts'
@@ -78,23 +77,6 @@ test('the forecast follows the decline of the available space, and ignores a new
   assert.equal(forecast(series, 1), { bytes_per_day: 86_400, full_ms: 2e9 })
 })
 
-test('a task is logged once, when it reports its end or disappears', () => {
-  const figures = { done: 0, total: 1, unit: 'bytes', rate: null, eta_seconds: null }
-  const task = (id: string, state: string) =>
-    ({ id, kind: id, state, ...figures, message: null, members_left: null }) as never
-  let log: TaskLog = { listed: [], finished: [] }
-  const lists = [[task('a', 'running'), task('b', 'running')], [task('b', 'failed')]]
-  for (const [nowMs, tasks] of [...lists, lists[1]!, []].entries())
-    log = observeTasks(log, tasks, nowMs)
-  assert.equal(
-    log.finished.map(one => [one.id, one.state, one.started_ms, one.ended_ms]),
-    [
-      ['b', 'failed', 0, 1],
-      ['a', 'ended', 0, 1],
-    ],
-  )
-})
-
 test('the warning about a failed save ends soon after the disk works again', async () => {
   const [clock, state] = [new SteppedClock(), threePeers()]
   const loops = new Loops(clock, pino({ level: 'silent' }))
@@ -106,9 +88,8 @@ test('the warning about a failed save ends soon after the disk works again', asy
     selfId: () => 1,
     measure: async () => statsView([]),
     capacity: () => Promise.reject(new Error('unknown')),
-    tasks: async () => [],
   })
-  await recorder.finishedTasks()
+  await recorder.space('hour')
   const stop = recorder.start(loops)
   try {
     await clock.pass(300_000)

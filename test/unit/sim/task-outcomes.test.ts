@@ -324,6 +324,9 @@ test('no volume of a group is complete before the others', async () => {
     await world.pass(600_000)
     assert.equal([...seen], [0])
     assert.equal(await restoredVolumes(site), ['data-again ok', 'log-again ok', 'wal-again ok'])
+    const { recordedTasks } = cluster.peers[0]!.control!.services
+    for (const name of ['restore-data-again', 'restore-log-again', 'restore-wal-again'])
+      assert.is((await recordedTasks.lastOutcome(name, null))?.state, 'done')
   }
   await simulate(script)
   activateMutant('TaskReleasesMember')

@@ -244,7 +244,8 @@ scrub('a disk is checked by the peer that holds it', async ({ fixture, state }) 
   const refused = fixture.api.call('disk.check', { params: { id: elsewhere.id } })
   await failure(refused, 'refused')
   const here = state.disks.find(disk => disk.peer === 1)!
-  const check = await fixture.api.call('disk.check', { params: { id: here.id } })
+  const { task, ...check } = await fixture.api.call('disk.check', { params: { id: here.id } })
+  assert.match(task!, `scrub-disk-${here.id}~`)
   assert.equal(check, { id: 2 ** 48 + 1, running: null, result: null })
 })
 

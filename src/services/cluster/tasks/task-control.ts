@@ -23,7 +23,6 @@ import {
   waitingVolumes,
 } from '../../../state/documents/pending-conversions.ts'
 import { dueSourceWipes, sourceWipes } from '../../../state/documents/source-wipes.ts'
-import { taskName } from '../../../state/documents/tasks.ts'
 import { orderWipe } from '../../../state/documents/wipes.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
 import type { RecordedTasks } from '../../tasks/recorded-tasks.ts'
@@ -76,18 +75,19 @@ export class TaskControl {
     if (id === rebalanceId || id === rebuildId) return this.#init.movement.idleTask(id)
     const disk = scrubbedDisk(id)
     const state = disk === null ? null : await this.#cluster.state()
-    if (state?.disks.some(one => one.id === disk)) return idleScrubTask(state, disk!)
-    throw await this.#noSuchTask(id, prefix)
+    if (!state?.disks.some(one => one.id === disk)) throw await this.#noSuchTask(id, prefix)
+    const last = await this.#init.recorded.lastOutcome(id, prefix)
+    return { ...idleScrubTask(state, disk!), ...(last && { task: last.id }) }
   }
 
   /** A name finds only a running task, so the error leads to the latest outcome of that name. */
   async #noSuchTask(id: string, prefix: string | null): Promise<ShoalError> {
-    const history = await this.#init.recorded.history(prefix)
-    const last = history.findLast(one => one.ended_at !== undefined && taskName(one.id) === id)
+    const last = await this.#init.recorded.lastOutcome(id, prefix)
     if (!last) return noSuchTask(id)
     return new ShoalError('not_found', `no task ${id} is running`, {
       why: `at ${last.ended_at}, ${last.message}`,
       next: `shoal task show ${last.id}`,
+      data: { task: last.id },
     })
   }
 

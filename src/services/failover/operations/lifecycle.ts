@@ -13,13 +13,13 @@ import {
   peerName,
 } from '../../../data/state.ts'
 import type { Write } from '../../../data/transaction.ts'
+import { newTaskId, startTask } from '../../../state/documents/tasks.ts'
 import { markAwaited, retireAddress } from '../../../state/exports/awaited-addresses.ts'
 import { networkViews } from '../../../state/exports/client-networks.ts'
 import { holdName } from '../../../state/exports/held-names.ts'
 import {
   allServices,
   candidateState,
-  failedStartOn,
   isAble,
   isServed,
   isWorkload,
@@ -29,6 +29,7 @@ import {
   type Service,
   type Settings,
   serviceCommand,
+  serviceName,
   serviceOf,
   serviceTitle,
   shareHost,
@@ -39,12 +40,14 @@ import { isShare } from '../../../state/exports/workloads.ts'
 import { isTrusted } from '../../../state/grants.ts'
 import { findVolume, volumeWithId } from '../../../state/lookups.ts'
 import { findPeer } from '../../cluster/membership/peers.ts'
+import { settleFollowers } from '../../tasks/task-steps.ts'
 import { assignCommand, deleteCommand, updateAndAssign, updateCommand } from '../changes.ts'
 import { fenceWaitMs, isLeaving, stopLimitMs } from '../plan.ts'
 import { probeSource } from '../servers/file-server.ts'
 import { socketsOn } from '../sockets.ts'
 import { fileServers } from '../workloads/share-host.ts'
 import { type Acceptance, PeerTrials } from './peer-trials.ts'
+import { type FirstStart, faultsOf, firstStartTask, isHopeless, startError } from './start-task.ts'
 import type { Sessions } from './view.ts'
 
 /** The limit of the cluster state. */
@@ -118,13 +121,34 @@ export class Lifecycle {
       const able = await this.#ableAmong(volume, peers, isChoice)
       const kept = isChoice ? able.slice(0, defaultCandidateCount) : peers
       const candidates = wanted.candidates.filter(one => kept.includes(one.peer))
+      if (wanted.is_enabled) return await this.#startFirst(volume, { ...wanted, candidates })
       await this.update(volume, () => ({ ...wanted, candidates }))
-      if (!wanted.is_enabled) return await this.#current(volume)
-      return await this.#untilServed(volume, true)
+      return await this.#current(volume)
     } catch (thrown) {
       const isStarting = thrown instanceof ShoalError && thrown.code === 'timeout'
       if (!isStarting) await this.remove(volume)
       throw thrown
+    }
+  }
+
+  /** Enables a new service as a task, and waits for some time until it is served. */
+  async #startFirst(volume: number, settings: Settings): Promise<Found<Service>> {
+    const found = await this.#current(volume)
+    const id = newTaskId(`start-${serviceName(found.state, found.service)}`)
+    await this.#revise(volume, async ({ state, service }) => {
+      const title = `the first start of ${serviceTitle(state, service)}`
+      const data = { volume, identity: service.identity }
+      const task = { id, kind: firstStartTask, title, data, peer: this.selfId()!, destinations: [] }
+      return [updateCommand(state, service, settings), startTask(state, task)]
+    })
+    try {
+      return await this.#untilServed(volume, id)
+    } finally {
+      // The task must read its outcome before a service that has failed is deleted.
+      const isOwn = (data: FirstStart) => data.volume === volume
+      await this.cluster
+        .change(state => settleFollowers(state, firstStartTask, isOwn).writes)
+        .catch(() => undefined)
     }
   }
 
@@ -280,46 +304,29 @@ export class Lifecycle {
   /** Waits until the current settings are served or, if they disable it, the volume is detached. */
   async settle(volume: number): Promise<Found<Service>> {
     const { service } = await this.#current(volume)
-    return service.settings.is_enabled
-      ? this.#untilServed(volume, false)
-      : this.#untilDetached(volume)
+    return service.settings.is_enabled ? this.#untilServed(volume) : this.#untilDetached(volume)
   }
 
-  async #untilServed(volume: number, isNew: boolean): Promise<Found<Service>> {
+  /** `task` is the ID of the task of a first start. */
+  async #untilServed(volume: number, task?: string): Promise<Found<Service>> {
     const { revision } = (await this.#current(volume)).service
     const isDone = ({ state, service }: Found<Service>) =>
       isServed(state, service) && reportOf(service, service.owner)!.revision >= revision
-    const isHopeless = ({ state, service }: Found<Service>) =>
-      service.settings.candidates.every(({ peer }) => {
-        const candidate = candidateState(state, service, peer)
-        if (candidate === 'failed') return reportOf(service, peer)!.revision >= revision
-        // If a start takes long to fail, the first peer stands by again before the last one has failed.
-        if (isNew && failedStartOn(service, peer)) return true
-        return candidate === 'unfit' || candidate === 'down'
-      })
+    const hasFailed = ({ state, service }: Found<Service>) =>
+      isHopeless(state, service, revision, task !== undefined)
     const found = await this.#waitFor(
       volume,
       9 * this.#holdMs,
-      one => isDone(one) || isHopeless(one),
+      one => isDone(one) || hasFailed(one),
     )
     if (isDone(found)) return found
     const { state, service } = found
+    if (task && hasFailed(found)) throw startError(state, service)
     const title = serviceTitle(state, service)
-    const faults = service.settings.candidates.flatMap(({ peer }) => {
-      const isDown = candidateState(state, service, peer) === 'down'
-      const fault = reportOf(service, peer)?.error ?? (isDown ? 'it is down' : null)
-      return fault === null ? [] : `${peerName(state, peer)}: ${fault}`
-    })
-    const why = faults.join('; ') || null
-    if (isNew && isHopeless(found))
-      throw new ShoalError('conflict', `${title} failed to start`, {
-        why,
-        next: 'correct that, and retry',
-      })
     throw new ShoalError('timeout', `${title} has the new settings, but is not served yet`, {
-      why,
+      why: faultsOf(state, service),
       next: `check shoal status, and: ${serviceCommand(state, service, 'show')}`,
-      data: { is_starting: true },
+      data: { is_starting: true, ...(task && { task }) },
     })
   }
 

@@ -1,10 +1,10 @@
 // The task that keeps the outcome of the check, the repair or the trim of a share. The share's owner does the
 // work (servers/share-maintenance.ts), and the share itself keeps only the last result.
 import { ShoalError } from '../../../common/errors.ts'
-import type { ClusterState } from '../../../data/state.ts'
+import { type ClusterState, peerName } from '../../../data/state.ts'
 import type { Write } from '../../../data/transaction.ts'
 import { type Ending, newTaskId, startTask, toTaskError } from '../../../state/documents/tasks.ts'
-import { serviceName } from '../../../state/exports/services.ts'
+import { reportOf, serviceName } from '../../../state/exports/services.ts'
 import { type Share, type ShareTask, sharesOf } from '../../../state/exports/shares.ts'
 import { defineTask, type Wait } from '../../tasks/task-kind.ts'
 import { settleFollowers } from '../../tasks/task-steps.ts'
@@ -14,6 +14,7 @@ interface Request {
   share: string
   name: string
   id: string
+  kind: ShareTask['kind']
 }
 
 /** The kind of task. */
@@ -45,7 +46,7 @@ export function trackMaintenance(
   if (same) return { task: same.id, writes: [] }
   const name = serviceName(state, share)
   const task = newTaskId(`${kind}-${name}`)
-  const [title, data] = [`the ${kind} of share ${name}`, { share: share.identity, name, id }]
+  const [title, data] = [`the ${kind} of share ${name}`, { share: share.identity, name, id, kind }]
   const start = startTask(state, {
     id: task,
     kind: maintenanceTask,
@@ -62,10 +63,11 @@ function shareOf(state: ClusterState, { share }: Request): Share | undefined {
 }
 
 function waitsFor(state: ClusterState, request: Request): Wait | undefined {
-  const isPending = shareOf(state, request)?.maintenance?.task?.id === request.id
-  return isPending
-    ? { message: `waiting for the serving peer: shoal share show ${request.name}` }
-    : undefined
+  const share = shareOf(state, request)
+  if (share?.maintenance?.task?.id !== request.id) return undefined
+  const error = reportOf(share, share.owner)?.error
+  if (error) return { state: 'blocked', message: `${peerName(state, share.owner)}: ${error}` }
+  return { message: `waiting for the serving peer: shoal share show ${request.name}` }
 }
 
 function ending(state: ClusterState, request: Request): Ending {
@@ -75,7 +77,14 @@ function ending(state: ClusterState, request: Request): Ending {
   const { result, message, peer } = outcome
   if (result !== 'failed' && result !== 'damaged')
     return { state: 'done', result: { result, message, peer } }
-  const next = result === 'damaged' ? `shoal share check ${request.name} --repair` : null
-  const error = toTaskError(new ShoalError('io', `on ${peer}, ${message}`, { next }))
-  return { state: 'failed', error, result: { result, message, peer } }
+  const { name, kind } = request
+  const next =
+    kind === 'repair'
+      ? 'repeat the repair, or roll back to a snapshot'
+      : `shoal share check ${name} --repair`
+  const error =
+    result === 'damaged'
+      ? new ShoalError('io', `share ${name} is damaged`, { why: `on ${peer}, ${message}`, next })
+      : new ShoalError('io', `the maintenance of share ${name} failed on ${peer}`, { why: message })
+  return { state: 'failed', error: toTaskError(error), result: { result, message, peer } }
 }

@@ -1,4 +1,4 @@
-// Records the I/O, the capacity and the finished tasks of the whole cluster, for the console's charts
+// Records the I/O and the capacity of the whole cluster, for the console's charts
 // (docs/internals/health.md). It owns the file `trends.json`. Only the three oldest peers record; the API
 // of the others asks one of them.
 
@@ -13,7 +13,6 @@ import { findIntactVolume } from '../../../state/lookups.ts'
 import { attachedVolumes } from '../../../state/volume-subsets.ts'
 import type { CapacityReport } from '../../cluster/capacity/capacity.ts'
 import type { StatsView } from '../../cluster/stats/stats-view.ts'
-import type { TaskView } from '../../tasks/task-view.ts'
 import {
   addSample,
   forecast,
@@ -25,7 +24,6 @@ import {
   spaceColumns,
   writesSince,
 } from './series.ts'
-import { type FinishedTask, observeTasks, type TaskLog } from './task-log.ts'
 
 /** Dependencies of `TrendRecorder`. */
 export interface RecorderInit {
@@ -35,20 +33,17 @@ export interface RecorderInit {
   selfId: () => number | null
   measure: (windowMs: number) => Promise<StatsView>
   capacity: () => Promise<Omit<CapacityReport, 'recycle_bin'>>
-  tasks: () => Promise<TaskView[]>
 }
 
-/** The contents of the trends file: the recorded I/O, capacity and finished tasks. */
+/** The contents of the trends file: the recorded I/O and capacity. */
 interface Recorded {
   version: 1
   cluster_id: string
   series: Series
-  tasks: TaskLog
 }
 
 const recordersMax = 3
 const spaceMs = 60_000
-const tasksMs = 5_000
 /** The interval at which the recording is saved. A crash loses at most this much of it. */
 const saveMs = 300_000
 /**
@@ -63,7 +58,7 @@ export function recordersOf({ peers }: ClusterState): PeerRecord[] {
 }
 
 /**
- * Records the cluster's I/O, capacity and finished tasks over time, and answers queries about them.
+ * Records the cluster's I/O and capacity over time, and answers queries about them.
  */
 export class TrendRecorder {
   readonly #init: RecorderInit
@@ -82,7 +77,6 @@ export class TrendRecorder {
     const saving = loops.create({ task: 'save the trends', pass, retryMs: saveRetryMs })
     saving.wake(saveMs)
     loops.repeat('record the I/O', ranges.hour.stepMs, () => this.#sample())
-    loops.repeat('record the tasks', tasksMs, () => this.#observeTasks())
     return () => loops.attempt('save the trends', () => this.#save())
   }
 
@@ -123,11 +117,6 @@ export class TrendRecorder {
     }))
   }
 
-  /** Returns the tasks that have ended, oldest first. */
-  async finishedTasks(): Promise<FinishedTask[]> {
-    return (await this.#open(await this.#init.cluster.state())).tasks.finished
-  }
-
   async #sample(): Promise<void> {
     const { cluster, measure } = this.#init
     const state = await this.#stateIfRecording()
@@ -157,19 +146,6 @@ export class TrendRecorder {
     return { raw: report.raw.total, policies }
   }
 
-  async #observeTasks(): Promise<void> {
-    const { cluster, tasks } = this.#init
-    const state = await this.#stateIfRecording()
-    // Without a leader the list is incomplete, and its tasks would seem to have ended.
-    if (!state?.reachable) return
-    const [listed, nowMs, recorded] = await Promise.all([
-      tasks(),
-      cluster.nowMs(),
-      this.#open(state),
-    ])
-    recorded.tasks = observeTasks(recorded.tasks, listed, nowMs)
-  }
-
   async #stateIfRecording(): Promise<ClusterState | null> {
     const { cluster, selfId } = this.#init
     if (selfId() === null) return null
@@ -190,7 +166,7 @@ export class TrendRecorder {
     await this.#loading
     if (this.#recorded?.version !== 1 || this.#recorded.cluster_id !== cluster_id) {
       const series = { hour: [], day: [], month: [] }
-      this.#recorded = { version: 1, cluster_id, series, tasks: { listed: [], finished: [] } }
+      this.#recorded = { version: 1, cluster_id, series }
     }
     return this.#recorded
   }

@@ -4,6 +4,7 @@
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
+import { newTaskId, startTask } from '../../../state/documents/tasks.ts'
 import { findVolume } from '../../../state/lookups.ts'
 import type { SiteContext } from '../jobs/job.ts'
 import type { Archive } from './format/archive.ts'
@@ -47,6 +48,7 @@ import {
 } from './history/selection.ts'
 import { invalidateUsage } from './history/usage.ts'
 import { isoTime, type Retention, rulesOf } from './job-views.ts'
+import { testRestoreTask } from './restoring/test-restore-task.ts'
 import type { TestRestores } from './restoring/test-restores.ts'
 import type { Targets } from './targets/targets.ts'
 import type { Verifier, VerifyView } from './verifier.ts'
@@ -237,20 +239,39 @@ export class StoredBackups {
    */
   async verify(
     { earlier = [], ...selector }: BackupSelector & { earlier?: string[] },
+    prefix: string | null,
     signal: AbortSignal,
-  ): Promise<VerifyView & { earlier: VerifyView[] }> {
+  ): Promise<VerifyView & { earlier: VerifyView[]; task?: string }> {
     const { archive, all, id } = await this.#find(selector)
     const others = earlier.map(snapshot => select({ ...selector, snapshot }, all))
-    const views = await this.#verifier.verify(archive, [...others, id].map(idOf), signal)
-    return { ...views.at(-1)!, earlier: views.slice(0, -1) }
+    const ids = [...others, id].map(idOf)
+    const { task, views } = await this.#verifier.verify(archive, ids, prefix, signal)
+    return { ...views.at(-1)!, earlier: views.slice(0, -1), ...(task && { task }) }
   }
 
   /** Starts a test restore of the newest backup of one of this cluster's volumes; see `TestRestores`. */
-  async testRestore(volume: string, target: string, signal: AbortSignal) {
+  async testRestore(volume: string, target: string, prefix: string | null, signal: AbortSignal) {
     const { cluster } = this.#context
     const { id } = findVolume(await cluster.state(), volume)
-    const started_at = new Date(await cluster.nowMs()).toISOString()
-    return { ...(await this.#tests.start(target, id, signal)), started_at }
+    const since_ms = await cluster.nowMs()
+    const task = newTaskId(`test-restore-${volume}@${target}`)
+    const started = await this.#tests.start(
+      target,
+      id,
+      signal,
+      (state, { backup, volume: scratch }) => [
+        startTask(state, {
+          id: task,
+          kind: testRestoreTask,
+          title: `the test restore of ${backup}`,
+          data: { target, volume, backup, scratch, since_ms },
+          peer: this.#context.selfId()!,
+          destinations: [],
+          prefix,
+        }),
+      ],
+    )
+    return { ...started, started_at: new Date(since_ms).toISOString(), task }
   }
 
   /**

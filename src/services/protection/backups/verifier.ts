@@ -20,12 +20,12 @@ import { schedulesIn } from './history/expiry.ts'
 import { FindingLog } from './history/findings.ts'
 import { FormerChains } from './history/history.ts'
 import { refuseMissing } from './history/missing.ts'
-import { whileRecorded } from './manual-verifications.ts'
 import type { TestRestores } from './restoring/test-restores.ts'
 import { markDefault } from './targets/default-verification.ts'
 import type { VerifySchema } from './targets/schemas.ts'
 import { findTarget } from './targets/target-records.ts'
 import type { Targets } from './targets/targets.ts'
+import { VerifyTasks } from './verify-task.ts'
 
 const checkpointMs = 10_000
 /** The number of parts that a verification reads at once. */
@@ -64,6 +64,7 @@ function withinPass(state: ClusterState, job: VerifyJobRecord, change: VerifySte
 
 /** Plans and runs the verifications. */
 export class Verifier {
+  readonly tasks: VerifyTasks
   readonly #context: SiteContext
   readonly #targets: Targets
   readonly #tests: TestRestores
@@ -72,6 +73,7 @@ export class Verifier {
     this.#context = context
     this.#targets = targets
     this.#tests = tests
+    this.tasks = new VerifyTasks(context)
   }
 
   /** Sets or removes the periodic verification of a target. @throws ShoalError `not_found`. */
@@ -86,14 +88,19 @@ export class Verifier {
    * Reads and checks every object of some backups of one volume, and drops the findings that no longer hold.
    * Those that the last one builds on share its listings.
    */
-  verify(archive: Archive, ids: BackupId[], signal: AbortSignal): Promise<VerifyView[]> {
+  verify(
+    archive: Archive,
+    ids: BackupId[],
+    prefix: string | null,
+    request: AbortSignal,
+  ): Promise<{ task: string | null; views: VerifyView[] }> {
     const last = ids.at(-1)!
-    const progress = { done: 0, total: 0 }
+    const progress = { message: 'reading', done: 0, total: 0, unit: 'bytes' as const }
     const afterPart = async ({ bytes }: Part) => {
       progress.done = Math.min(progress.done + bytes, progress.total)
     }
-    const subject = { target: archive.name, volume: last.volume, progress }
-    return whileRecorded(this.#context, subject, async () => {
+    const subject = { target: archive.name, volume: last.volume, prefix, progress }
+    return this.tasks.run(subject, request, async signal => {
       await new FindingLog(this.#context.cluster, archive.name).recheck(archive, last.volume)
       const shared = await this.#list(archive, last, Math.min(...ids.map(id => id.sequence)))
       for (const id of ids) progress.total += shared.links[id.sequence]?.manifest?.stored_bytes ?? 0

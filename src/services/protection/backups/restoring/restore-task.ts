@@ -13,6 +13,7 @@ import {
   endTask,
   type NewTask,
   newTaskId,
+  otherNames,
   type TaskRecord,
   taskRecords,
   toTaskError,
@@ -77,8 +78,7 @@ export function restoreTask({
   }
   return {
     name: 'restore',
-    // A restore into a snapshot is listed by its volume.
-    listedAs: (_, { members }) => members.map(([, name]) => `restore-${name.split('@')[0]}`),
+    listedAs: (_, { members }) => listedNames(members),
     steps: [
       {
         title: 'starting the restores',
@@ -124,7 +124,20 @@ export function newRestoreTask(
   const title = `the restore of ${name}${members.length > 1 ? ' and its group' : ''}`
   const data = { members, parent, ...(options && { options }) }
   const id = newTaskId(`restore-${name}`)
-  return { id, kind: { name: 'restore' }, title, data, step: options ? 0 : 1, ...starter }
+  return {
+    id,
+    kind: { name: 'restore' },
+    title,
+    data,
+    step: options ? 0 : 1,
+    ...starter,
+    ...otherNames(id, listedNames(members)),
+  }
+}
+
+/** A restore into a snapshot is listed by its volume. */
+function listedNames(members: RestoreRequest['members']): string[] {
+  return members.map(([, name]) => `restore-${name.split('@')[0]}`)
 }
 
 /**

@@ -1,6 +1,7 @@
 // Proves a backup end to end. It restores the newest backup of a volume into a scratch volume, and
 // compares the digest of that with the digest of the backup's snapshot, which the cluster still has.
 // `Restorer` runs the restore and deletes the scratch volume, so a crash leaves none behind.
+
 import { poll, sleep } from '../../../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../../../common/errors.ts'
 import { systemRandom } from '../../../../common/random.ts'
@@ -12,6 +13,7 @@ import {
   policyName,
   type VolumeRecord,
 } from '../../../../data/state.ts'
+import type { Write } from '../../../../data/transaction.ts'
 import { type TransferExport, unwrap } from '../../../../native.ts'
 import { precedesAcceptedLoss } from '../../../../state/documents/accepted-loss.ts'
 import { newKey } from '../../../../state/keys.ts'
@@ -48,6 +50,11 @@ function refuseAltered(
   })
 }
 
+interface Started {
+  backup: string
+  volume: string
+}
+
 /** Starts the test restores. */
 export class TestRestores {
   readonly #context: SiteContext
@@ -60,7 +67,7 @@ export class TestRestores {
 
   /**
    * Reads the snapshot of a volume's newest backup, starts its test restore, and returns the names of the
-   * backup and of the scratch volume.
+   * backup and of the scratch volume. `more` returns further writes for the commit of the start.
    * @throws ShoalError `not_found` if the backup or its snapshot is gone, or a loss may have altered that
    *   snapshot; `no_space`.
    */
@@ -68,7 +75,8 @@ export class TestRestores {
     target: string,
     volumeId: number,
     signal: AbortSignal,
-  ): Promise<{ backup: string; volume: string }> {
+    more: (state: ClusterState, started: Started) => Write[] = () => [],
+  ): Promise<Started> {
     const { cluster } = this.#context
     const archive = await this.#targets.open(target)
     const state = await cluster.state()
@@ -105,15 +113,17 @@ export class TestRestores {
     const { block_size, policy } = volume
     const name = `test-restore-${systemRandom.hex(4)}`
     const key = await newKey(cluster, isEncrypted(volume))
+    const started = { backup: fullName(target, id), volume: name }
     await cluster.change(now => {
       refuseAltered(now, volume, to.id, target)
-      return {
+      const start = {
         type: 'start_restore',
         volume: { name, size_bytes: to.size_bytes, block_size, policy, ...key },
         source: { target, ...idOf(id), skips_damage: false, digest },
-      }
+      } as const
+      return [start, ...more(now, started)]
     })
-    return { backup: fullName(target, id), volume: name }
+    return started
   }
 
   /**

@@ -7,6 +7,7 @@ import type { BackupMember, BackupTaskData } from '../../../../state/backup-queu
 import {
   type NewTask,
   newTaskId,
+  otherNames,
   startTask,
   taskOutcomes,
 } from '../../../../state/documents/tasks.ts'
@@ -39,11 +40,23 @@ export function newBackups(
   const { name } = volumes[0]!
   const id = newTaskId(`backup-${name}@${target}`)
   const title = `the backup of ${name}${volumes.length > 1 ? ' and its group' : ''} to ${target}`
+  const names = otherNames(
+    id,
+    volumes.map(one => `backup-${one.name}@${target}`),
+  )
   const writes: NewBackups['writes'] = (state, snapshots) => {
     const pending = snapshots.map(({ volume, identity, phase }) => ({ volume, identity, phase }))
     const data = { target, snapshot, group_size, is_full, limit, pending }
     return [
-      startTask(state, { id, kind: { name: 'backup' }, title, data, destinations: [], ...starter }),
+      startTask(state, {
+        id,
+        kind: { name: 'backup' },
+        title,
+        data,
+        destinations: [],
+        ...starter,
+        ...names,
+      }),
       // Snapshots that the cluster has aborted are begun again, and their task may have ended meanwhile.
       ...(taskOutcomes.get(state, id) ? [taskOutcomes.write(state, id, undefined)] : []),
     ]

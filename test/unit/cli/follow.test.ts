@@ -2,7 +2,7 @@
 import { mock } from 'node:test'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { followJob } from '../../../src/cli/follow-job.ts'
+import { follow } from '../../../src/common/follow.ts'
 
 const test = suite('following a job')
 
@@ -11,10 +11,9 @@ async function shownFor(...reports: [number, number][]): Promise<string[]> {
   const jobs = reports.map(([done, total]) => ({ progress: { done, total }, error: null }))
   const write = mock.method(process.stderr, 'write', () => true)
   try {
-    await followJob(
-      'job',
+    await follow(
       async () => jobs.shift(),
-      job => job === undefined,
+      job => (job ? { label: 'job', ...job } : null),
     )
     return write.mock.calls.map(call => String(call.arguments[0]))
   } finally {
