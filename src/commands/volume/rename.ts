@@ -7,9 +7,10 @@ export default class VolumeRename extends ShoalCommand {
     'The command is refused while the volume is exported or attached, because NBD clients ' +
     'such as virtual machines, and entries in /etc/fstab, refer to it by name. With --force, ' +
     'connected clients keep working, but they request the old name when they reconnect, for ' +
-    'example after a restart of the peer.\n\n' +
-    'Warning: if another volume has the old name by then, those clients will write to that ' +
-    'volume. Reconfigure them immediately.'
+    'example after a restart of the peer. They are then refused until you reconfigure them. The ' +
+    'old name stays reserved, so that they cannot reach another volume (shoal export reserved list).\n\n' +
+    'Warning: a line that you have written into /etc/fstab yourself has no such protection, and ' +
+    'would mount the next volume of the old name.'
   static override examples = ['<%= config.bin %> volume rename db0 db-old']
   static override args = {
     name: Args.string({ required: true, description: 'current volume name' }),
