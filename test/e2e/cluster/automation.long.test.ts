@@ -1,4 +1,4 @@
-// Builds a cluster with the playbook of the operator's guide, and then repeats commands, applies files and
+// Builds a cluster with the playbook in examples/ansible, and then repeats commands, applies files and
 // takes the cluster apart as the guide describes.
 
 import { spawn } from 'node:child_process'
@@ -17,6 +17,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { apiOf, killPeer } from '../../../src/clients/demo/peer-process.ts'
 import { type DemoPeer, serverOf } from '../../../src/clients/demo/plan.ts'
+import { packageRoot } from '../../../src/common/version.ts'
 import { before } from '../../helpers/before.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { codeBlocks } from '../../helpers/guide.ts'
@@ -71,9 +72,9 @@ async function play(...flags: string[]): Promise<number[]> {
   return out.match(/(?<= changed=)\d+/g)!.map(Number)
 }
 
-test("the guide's playbook builds a cluster, and changes nothing in a second run", async () => {
+test('the example playbook builds a cluster, and changes nothing in a second run', async () => {
   writeFileSync(inDir('inventory'), ['[shoal]', ...peers.map(inventoryLine)].join('\n'))
-  writeFileSync(inDir('shoal.yaml'), codeBlocks('docs/operating/automation.md', 'Ansible')[0]!)
+  writeFileSync(inDir('shoal.yaml'), readFileSync(join(packageRoot, 'examples/ansible/shoal.yaml')))
   const [file] = codeBlocks('docs/operating/automation.md', 'Describe the cluster in a file')
   writeFileSync(inDir('cluster.toml'), file!.replaceAll('GiB', 'MiB'))
   assert.equal(await play(), [3, 3, 3])
