@@ -3,8 +3,10 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
@@ -13,12 +15,23 @@ use shoal_control::Event;
 use super::client::{self, Call, Link};
 use crate::os::socket_file;
 
+const MODE: u32 = 0o600;
+
 type Clients = Arc<Mutex<HashMap<u64, Arc<Link>>>>;
 
 /// The listening control socket. Dropping it removes the socket file.
 pub struct ControlServer {
     path: PathBuf,
+    acceptor: Arc<Acceptor>,
+    /// The socket of the accepting thread.
+    listener: Mutex<Arc<UnixListener>>,
+}
+
+/// What the accepting thread needs to serve a new client.
+struct Acceptor {
     clients: Clients,
+    next_key: AtomicU64,
+    on_call: Arc<dyn Fn(Call) + Send + Sync>,
 }
 
 impl ControlServer {
@@ -27,23 +40,30 @@ impl ControlServer {
     ///
     /// # Errors
     /// If the socket cannot be bound or the accepting thread cannot be started.
-    pub fn start(
-        path: &Path,
-        on_call: impl Fn(Call) + Send + Sync + Clone + 'static,
-    ) -> io::Result<Self> {
-        let listener = socket_file::listen(path, 0o600)?;
-        let clients = Clients::default();
-        let accepting = clients.clone();
-        thread::Builder::new()
-            .name("control-accept".into())
-            .spawn(move || accept_all(&listener, &accepting, &on_call))?;
-        Ok(Self { path: path.to_owned(), clients })
+    pub fn start(path: &Path, on_call: impl Fn(Call) + Send + Sync + 'static) -> io::Result<Self> {
+        let (clients, next_key) = Default::default();
+        let acceptor = Arc::new(Acceptor { clients, next_key, on_call: Arc::new(on_call) });
+        let listener = Mutex::new(acceptor.spawn(socket_file::listen(path, MODE)?)?);
+        Ok(Self { path: path.to_owned(), acceptor, listener })
+    }
+
+    /// Listens again if the socket's file has been deleted, and returns whether it was.
+    ///
+    /// # Errors
+    /// As for [`Self::start`].
+    pub fn restore(&self) -> io::Result<bool> {
+        let Some(new) = socket_file::listen_if_deleted(&self.path, MODE)? else { return Ok(false) };
+        let mut listener = self.listener.lock().expect("control listener poisoned");
+        let old = std::mem::replace(&mut *listener, self.acceptor.spawn(new)?);
+        // SAFETY: the descriptor is open. The call ends the `accept` of the old thread with EINVAL.
+        unsafe { libc::shutdown(old.as_raw_fd(), libc::SHUT_RDWR) };
+        Ok(true)
     }
 
     /// Sends an event to every connected client, without blocking.
     pub fn broadcast(&self, event: &Event) {
         let message = serde_json::to_value(event).expect("an event serializes to JSON");
-        let clients = self.clients.lock().expect("control clients poisoned");
+        let clients = self.acceptor.clients.lock().expect("control clients poisoned");
         for link in clients.values() {
             link.send(message.clone());
         }
@@ -56,15 +76,28 @@ impl Drop for ControlServer {
     }
 }
 
-fn accept_all(
-    listener: &UnixListener,
-    clients: &Clients,
-    on_call: &(impl Fn(Call) + Send + Clone + 'static),
-) {
-    for (key, stream) in (0u64..).zip(listener.incoming()) {
-        let Ok(stream) = stream else { continue };
-        if let Err(error) = admit(key, stream, clients, on_call.clone()) {
-            tracing::warn!(%error, "failed to serve a control connection");
+impl Acceptor {
+    fn spawn(self: &Arc<Self>, listener: UnixListener) -> io::Result<Arc<UnixListener>> {
+        let listener = Arc::new(listener);
+        let (acceptor, accepting) = (self.clone(), listener.clone());
+        thread::Builder::new()
+            .name("control-accept".into())
+            .spawn(move || acceptor.accept_all(&accepting))?;
+        Ok(listener)
+    }
+
+    fn accept_all(&self, listener: &UnixListener) {
+        for stream in listener.incoming() {
+            let stream = match stream {
+                Ok(stream) => stream,
+                Err(error) if error.kind() == io::ErrorKind::InvalidInput => return,
+                Err(_) => continue,
+            };
+            let key = self.next_key.fetch_add(1, Ordering::Relaxed);
+            let on_call = self.on_call.clone();
+            if let Err(error) = admit(key, stream, &self.clients, move |call| on_call(call)) {
+                tracing::warn!(%error, "failed to serve a control connection");
+            }
         }
     }
 }

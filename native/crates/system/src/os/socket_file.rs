@@ -51,6 +51,20 @@ pub fn listen(path: &Path, mode: u32) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
+/// Listens like [`listen`] if nothing is at `path` any more, and returns `None` otherwise.
+///
+/// # Errors
+/// As for [`listen`], or if the socket's directory is missing too and cannot be created.
+pub fn listen_if_deleted(path: &Path, mode: u32) -> io::Result<Option<UnixListener>> {
+    if !fs::symlink_metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+        return Ok(None);
+    }
+    if let Some(directory) = path.parent() {
+        fs::create_dir_all(directory).map_err(cannot("create", directory.display()))?;
+    }
+    listen(path, mode).map(Some)
+}
+
 fn refusal(kind: io::ErrorKind, path: &Path, why: &str) -> io::Error {
     io::Error::new(kind, format!("{} {why}: choose another path", path.display()))
 }

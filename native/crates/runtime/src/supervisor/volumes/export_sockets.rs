@@ -54,6 +54,19 @@ impl ExportSockets {
             }
         }
     }
+
+    /// Listens again on the sockets whose files have been deleted, and returns whether there were any.
+    pub fn restore(&self, context: &Context) -> io::Result<bool> {
+        let mut has_restored = false;
+        for (volume, path) in &self.open {
+            let mode = context.config.nbd_socket_mode;
+            if let Some(listener) = socket_file::listen_if_deleted(path, mode)? {
+                context.io_threads[0].send(IoMessage::Front(nbd::listen_for(*volume, listener)));
+                has_restored = true;
+            }
+        }
+        Ok(has_restored)
+    }
 }
 
 fn wanted_sockets(

@@ -214,6 +214,13 @@ impl Heads {
         self.apply(Input::Tick, &mut Unobserved);
     }
 
+    /// Listens again on the sockets of exports that have been deleted, and returns whether there were any.
+    pub fn restore_sockets(&mut self) -> std::io::Result<bool> {
+        let (nbd, vhost) =
+            (self.sockets.restore(&self.context), self.vhost_sockets.restore(&self.context));
+        Ok(nbd? | vhost?)
+    }
+
     /// Fences all heads on this peer (see [`Input::FenceAll`]).
     pub fn fence_all(&mut self, observer: &mut impl HeadObserver) {
         self.apply(Input::FenceAll, observer);

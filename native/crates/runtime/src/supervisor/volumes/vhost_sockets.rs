@@ -92,6 +92,20 @@ impl VhostSockets {
         }
     }
 
+    /// Listens again on the sockets whose files have been deleted, and returns whether there were any.
+    pub fn restore(&mut self, context: &Context) -> io::Result<bool> {
+        let mut has_restored = false;
+        for (volume, served) in &mut self.served {
+            let mode = context.config.nbd_socket_mode;
+            if let Some(listener) = socket_file::listen_if_deleted(&served.export.path, mode)? {
+                served.listener = Arc::new(listener.into());
+                served.send(context, vhost::set_listener(*volume, served.listener.clone()));
+                has_restored = true;
+            }
+        }
+        Ok(has_restored)
+    }
+
     /// Closes the sockets of a volume's earlier attachment. This must precede the creation of a
     /// port, to which the front end would otherwise pass the parked requests of that attachment.
     pub fn on_new_port(&mut self, context: &Context, volume: VolumeId, generation: u64) {

@@ -267,12 +267,15 @@ impl<P: Protocol> StreamFront<P> {
     /// Returns the message that makes a thread accept clients on a listening socket, for all volumes or
     /// for `only` one.
     pub fn listen(listener: OwnedFd, only: Option<VolumeId>) -> FrontMessage {
-        FrontMessage::new(move |front: &mut Self, io| front.listeners.add(listener, only, io))
+        FrontMessage::new(move |front: &mut Self, io| {
+            front.listeners.remove(only, io);
+            front.listeners.add(listener, only, io);
+        })
     }
 
     /// Returns the message that closes the listener which serves only `volume`.
     pub fn stop_listening_for(volume: VolumeId) -> FrontMessage {
-        FrontMessage::new(move |front: &mut Self, io| front.listeners.remove(volume, io))
+        FrontMessage::new(move |front: &mut Self, io| front.listeners.remove(Some(volume), io))
     }
 
     /// Returns the message that replaces all listeners of a thread. Connected clients stay.

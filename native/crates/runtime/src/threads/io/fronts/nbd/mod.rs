@@ -38,7 +38,8 @@ pub(super) fn front_end(parts: &FrontParts) -> Box<dyn FrontEnd> {
     Box::new(NbdFront::new(Nbd::new(parts), parts))
 }
 
-/// Returns the message that makes an I/O thread accept NBD clients on a listening socket.
+/// Returns the message that makes an I/O thread accept NBD clients on a listening socket, instead of any
+/// earlier one.
 pub fn listen(listener: impl Into<OwnedFd>) -> FrontMessage {
     NbdFront::listen(listener.into(), None)
 }

@@ -58,9 +58,9 @@ impl Listeners {
         self.accept(key, io);
     }
 
-    /// Closes the listener that serves only `volume`.
-    pub fn remove(&mut self, volume: VolumeId, io: &mut FrontIo) {
-        self.list.retain(|_, listener| listener.only != Some(volume) || listener.stop(io));
+    /// Closes the listener that serves `only` that volume, or the one for all volumes.
+    pub fn remove(&mut self, only: Option<VolumeId>, io: &mut FrontIo) {
+        self.list.retain(|_, listener| listener.only != only || listener.stop(io));
     }
 
     fn accept(&mut self, key: usize, io: &mut FrontIo) {

@@ -87,6 +87,18 @@ pub fn serve(
     })
 }
 
+/// Returns the message that replaces the listening socket of an export. Its clients stay connected.
+pub fn set_listener(volume: VolumeId, listener: Arc<OwnedFd>) -> FrontMessage {
+    FrontMessage::new(move |front: &mut VhostFront, io| {
+        let Some(export) = front.exports.get_mut(&volume) else { return };
+        socket::set_nonblocking(&listener);
+        export.listener = listener.clone();
+        front.backoffs.remove(&volume);
+        front.waits.abandon(|awaited| awaited == Awaited::Connection(volume));
+        front.waits.start(Awaited::Connection(volume), listener, io);
+    })
+}
+
 /// Returns the message that changes what the client of an export sees, such as its size.
 pub fn update(volume: VolumeId, disk: Disk) -> FrontMessage {
     FrontMessage::new(move |front: &mut VhostFront, _| front.update(volume, |old| *old = disk))
