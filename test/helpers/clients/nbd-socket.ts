@@ -3,7 +3,7 @@
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import { connect as connectTls, type SecureContextOptions } from 'node:tls'
-import { connectAsNewClient } from './new-client.ts'
+import { connectAsNewClient, retireClient } from './new-client.ts'
 
 /** The size of a block, in bytes. */
 export const blockBytes = 4096
@@ -59,7 +59,9 @@ export class NbdSocket {
    */
   static async open(uri: string): Promise<NbdSocket | null> {
     const socket = await connectAsNewClient(uri)
-    return socket && new NbdSocket(socket).#negotiate(uri)
+    const client = socket && (await new NbdSocket(socket).#negotiate(uri))
+    if (!client) retireClient(uri)
+    return client
   }
 
   /** Like `open`, as the same client each time, which a takeover fences permanently. */

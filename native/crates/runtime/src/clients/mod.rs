@@ -23,7 +23,7 @@ use tracing::warn;
 use files::TicketFiles;
 use ledger::Ledger;
 pub use ledger::{Activity, Client, Process, Protocol, Refusal, Ticket};
-pub use processes::{has_exited, has_hung_up};
+pub use processes::has_hung_up;
 
 use crate::os::clock;
 use crate::os::error::cannot;

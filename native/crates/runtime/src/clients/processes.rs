@@ -16,15 +16,15 @@ const START_FIELD: usize = 19;
 /// `PF_FORKNOEXEC` of include/linux/sched.h.
 const FORKED_WITHOUT_EXEC: u32 = 0x40;
 
-/// Returns the process that has connected `socket`. `None` means that it has exited, or that it is
-/// hidden, as it is outside this process's PID namespace.
+/// Returns the process that has connected `socket`. `None` means that it is outside this process's PID
+/// namespace. One that has exited, and may have handed the connection on, has the start time 0.
 ///
 /// # Errors
 /// If that cannot be determined at the moment, for example without a free descriptor.
 pub fn behind(socket: BorrowedFd) -> io::Result<Option<Process>> {
     match u32::try_from(peer_credentials(socket.as_raw_fd())?.pid) {
         Ok(0) | Err(_) => Ok(None),
-        Ok(pid) => with_id(pid),
+        Ok(pid) => Ok(with_id(pid)?.or(Some(Process { pid, start_ticks: 0 }))),
     }
 }
 

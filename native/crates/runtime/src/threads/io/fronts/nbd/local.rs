@@ -9,9 +9,7 @@ use shoal_nbd::{Export, ExportEntry, Exports, LookupError};
 use shoal_types::VolumeId;
 
 use super::{ExportDirectory, ExportTarget};
-use crate::clients::{
-    Admission, Client, LocalClients, Pass, Process, Protocol, Refusal, has_exited,
-};
+use crate::clients::{Admission, Client, LocalClients, Pass, Process, Protocol, Refusal};
 
 /// The IDs of the exports through which a volume is served, without those of transfers, and whom they
 /// admit.
@@ -33,7 +31,7 @@ pub struct Access {
     volume: VolumeId,
     pass: Pass,
     writing: Writing,
-    /// The connection, if it keeps the right to write after its process has exited (rule C5).
+    /// The connection, which keeps the right to write after its process has exited (rule C5).
     socket: Weak<OwnedFd>,
 }
 
@@ -93,8 +91,7 @@ impl LocalVisitor {
             Admission::Deferred => return Err(LookupError::Refused),
         };
         let resumed = self.clients.resume_writing(&pass, self.writer(target.volume).process);
-        // A process that has exited by now has not opened the export, and its successor is unknown.
-        let socket = if has_exited(self.process) { Weak::new() } else { self.socket.clone() };
+        let socket = self.socket.clone();
         let writing = resumed.map(|pass| Writing::Begun(pass.extend_to(socket.clone())));
         let writing = writing.unwrap_or(Writing::NotYet);
         Ok(Some(Access { volume: target.volume, pass, writing, socket }))
