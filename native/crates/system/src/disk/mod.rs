@@ -9,5 +9,5 @@ mod prepare;
 
 pub use access::open_for_confined;
 pub use file::{DeviceId, DiskFile, DiskKind, Shrinkage};
-pub use prepare::{allocate_file, missing_space, prepare_file, probe_disk};
+pub use prepare::{allocate_file, is_all_zeros, missing_space, prepare_file, probe_disk};
 pub use shoal_store::DiskCipher;

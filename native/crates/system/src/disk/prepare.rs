@@ -77,6 +77,24 @@ fn fill_holes(
     Ok(())
 }
 
+/// Returns whether a file holds nothing but zeros. It reads only the ranges that have been written.
+///
+/// # Errors
+/// The error of a system call.
+pub fn is_all_zeros(file: &File) -> io::Result<bool> {
+    let mut buffer = AlignedBuf::zeroed(FILL_BYTES);
+    let mut at = 0;
+    while let Some(data) = seek(file, at, libc::SEEK_DATA)? {
+        let start = data & !4095;
+        let length = file.read_at(&mut buffer[..], start)?;
+        if buffer[..length].iter().any(|byte| *byte != 0) {
+            return Ok(false);
+        }
+        at = start + FILL_BYTES as u64;
+    }
+    Ok(true)
+}
+
 /// Returns the start of the next hole or data from `offset`, or `None` at the end of the file.
 fn seek(file: &File, offset: u64, whence: libc::c_int) -> io::Result<Option<u64>> {
     // SAFETY: the descriptor is open, and lseek takes no pointers.
@@ -147,6 +165,18 @@ mod tests {
             std::env::temp_dir().join(format!("shoal-prepare-{name}-{}", std::process::id()));
         let _ = std::fs::remove_file(&path);
         path
+    }
+
+    #[test]
+    fn one_byte_anywhere_in_a_sparse_file_is_found() {
+        let path = fresh("sparse");
+        let file = File::options().read(true).write(true).create_new(true).open(&path).unwrap();
+        file.set_len(128 << 20).unwrap();
+        file.write_all_at(&[0; 10_000], 5_000_000).unwrap();
+        assert!(is_all_zeros(&file).unwrap());
+        file.write_all_at(&[1], (100 << 20) + 7).unwrap();
+        assert!(!is_all_zeros(&file).unwrap());
+        std::fs::remove_file(path).unwrap();
     }
 
     #[test]

@@ -526,7 +526,11 @@ fn open_error(error: &RecoveryError, file: &DiskFile, path: &Path) -> OpenError 
         RecoveryError::LogMissing => OpenError::Failed { reason, symptom: Symptom::LogMissing },
         RecoveryError::NoStore => match probe_disk(file) {
             Ok(found @ (Probe::Empty | Probe::Unfinished)) => {
-                let may_be_replacement = file.kind == DiskKind::Raw && found == Probe::Empty;
+                let is_zeroed_file = || {
+                    file.kind != DiskKind::Raw
+                        && crate::disk::is_all_zeros(file.file()).unwrap_or(false)
+                };
+                let may_be_replacement = found == Probe::Empty && !is_zeroed_file();
                 OpenError::Blank { reason, device: file.device_id(), may_be_replacement }
             }
             // A disk with any other content is never reformatted.
