@@ -239,6 +239,10 @@ impl StoreEntry {
             StoreState::Open if self.is_backing_full => StoreStatus::NoSpace,
             StoreState::Open if !self.is_fit => StoreStatus::Unfit,
             StoreState::Open => StoreStatus::Open,
+            // The store is retried until a leader can decide about it.
+            StoreState::Failed if self.outage.symptom() == Some(Symptom::Undecided) => {
+                StoreStatus::Opening
+            }
             StoreState::Failed => StoreStatus::Failed,
             StoreState::Stalled { .. } => StoreStatus::Stalled,
             StoreState::Slow { .. } => StoreStatus::Slow,

@@ -241,11 +241,11 @@ fn token_refused(reason: &str) -> ControlError {
 /// from a template on which the daemon had started.
 fn name_taken(name: &str) -> ControlError {
     let next = format!(
-        "if that is this machine before a reinstall: on a member, shoal cluster token --replace \
-         {name}, then join with that token and add the old disks with --existing, which keeps their \
-         data; if this machine is a clone of another one or of a template: stop its daemon, empty its \
-         peer directory, and start it again; otherwise give this peer another name: peer.name in \
-         shoal.toml"
+        "if that is another machine: give this one another host name, or peer.name in shoal.toml, and \
+         restart its daemon; if it is this machine before a reinstall: on a member, shoal cluster token \
+         --replace {name}, then join with that token and add the old disks with --existing, which keeps \
+         their data; if this machine is a clone of a member: stop its daemon, empty its peer directory, \
+         and start it again"
     );
     let message = format!("the cluster already has a peer named {name}, or with this peer's key");
     ControlError::new(ErrorCode::Exists, message).with_next(next)
