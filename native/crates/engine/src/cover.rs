@@ -56,6 +56,7 @@ pub const POINTS: &[&str] = &[
     "recovery promotes a replica unknown to the survivor",
     "repair drops an unacknowledged write",
     "repair from another replica",
+    "repeated write refused",
     "replica passes its comparison",
     "replica split",
     "reply to a cancelled request",
@@ -89,6 +90,7 @@ pub const POINTS: &[&str] = &[
     "sweep copies block by block",
     "sweep step postponed",
     "unwritten range served by the head",
+    "write repeated after a suspension",
     "write restamped in flight",
 ];
 

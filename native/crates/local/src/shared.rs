@@ -18,6 +18,8 @@ use shoal_types::{HeadEpoch, PeerId, PolicyId, VolumeId, invariant, mutant};
 use super::ChainTracker;
 use super::heads::{head_config, head_reads};
 
+/// The level from which a suspended forwarder repeats its writes (rule B12).
+const REPEATED_WRITES_LEVEL: u32 = 6;
 /// The least interval between two requests for the same head, or two registrations.
 const RETRY_US: u64 = 50_000;
 /// How long a shared volume's head may finish its requests before it is handed over to another
@@ -291,8 +293,9 @@ impl SharedAttachment {
         }
         self.update_head(state, volume);
         let unit = state.unit(volume.id).map(StoredUnit::version).unwrap_or_default();
-        let roster =
-            Roster { unit, restricted: restrictions_of(state, volume), ..roster_of(volume) };
+        let restricted = restrictions_of(state, volume);
+        let repeats_writes = state.level() >= REPEATED_WRITES_LEVEL;
+        let roster = Roster { unit, restricted, repeats_writes, ..roster_of(volume) };
         if roster != self.roster {
             self.roster = roster.clone();
             self.send(SharedEvent::Roster(roster));

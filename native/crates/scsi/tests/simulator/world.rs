@@ -69,6 +69,7 @@ pub fn run(seed: u64) -> Result<(), Violation> {
         forwarders: (0..PEERS as u64).map(forwarder).collect(),
         unit: UnitVersion::default(),
         restricted: Vec::new(),
+        repeats_writes: true,
     };
     let mut world = World {
         net: Network::new(seed),

@@ -1,7 +1,9 @@
 //! The admission in front of one head. It decides when a forwarded request may enter the head, so
 //! that a write which is resent takes effect once (rules B3–B5), and it reports the forwarders for
-//! which others wait (rule B6). Its submodule `guards` adds the rules for the requests of gateways.
+//! which others wait (rule B6). Its submodule `guards` adds the rules for the requests of gateways,
+//! and `departures` that for the writes of a suspended forwarder.
 
+mod departures;
 mod guards;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -16,6 +18,7 @@ use super::guarded::{UnitVersion, Verdict, Work, first_difference};
 use crate::client::{ClientError, ClientOp, ClientReply, OpResult};
 use crate::common::RangeLocks;
 use crate::cover::cover;
+use departures::Departures;
 
 /// The number of bytes in a group of the lock table.
 const LOCK_GROUP_BYTES: u64 = 4 << 20;
@@ -92,6 +95,8 @@ struct Request {
     guard: Option<u64>,
     /// Whether it has priority, or a request with priority waits for it (rule G18).
     is_expedited: bool,
+    /// For a [`ToHead::Repeated`](super::ToHead::Repeated), the suspended forwarder that first sent it.
+    repeats: Option<ForwarderId>,
     stage: Stage,
 }
 
@@ -106,6 +111,7 @@ pub(super) struct Admission {
     /// forwarder and request number from which it came.
     committing: Option<(u64, (ForwarderId, u64))>,
     senders: BTreeMap<ForwarderId, Sender>,
+    departures: Departures,
     links: BTreeMap<u64, ForwarderId>,
     /// Whether all writes that were sent to earlier heads have been resent and locked.
     is_open: bool,
@@ -134,6 +140,7 @@ impl Admission {
             unit: roster.unit,
             committing: None,
             senders: BTreeMap::new(),
+            departures: Departures::default(),
             links: BTreeMap::new(),
             is_open: false,
             requests: BTreeMap::new(),
@@ -187,6 +194,7 @@ impl Admission {
             keys.into_iter().for_each(|key| self.abandon(key));
             invariant!(self.senders[&id].bytes == 0, "a window counts only the requests in it");
             self.senders.remove(&id);
+            self.departures.add(id, self.now_us + self.timing.repeat_us);
             self.links.retain(|_, sender| *sender != id);
         }
         self.add_senders(roster, false);
@@ -229,7 +237,14 @@ impl Admission {
         }
     }
 
-    pub(super) fn on_request(&mut self, link: u64, number: u64, op: ClientOp) {
+    /// Handles a plain request. `suspended_in` is the epoch of a repeated one.
+    pub(super) fn on_request(
+        &mut self,
+        link: u64,
+        number: u64,
+        op: ClientOp,
+        suspended_in: Option<u64>,
+    ) {
         let Some(&id) = self.links.get(&link) else { return };
         mutant!(DuplicateApplied => self.abandon_number(id, number));
         if let Some(&key) = self.senders[&id].requests.get(&number) {
@@ -244,6 +259,13 @@ impl Admission {
             return self.out.push_back(SharedCommand::Reply { link, message });
         }
         self.accept(link, number, Work::Io(op), None);
+        // No request starts before the next call of `advance`.
+        if let Some(epoch) = suspended_in
+            && let Some(key) = self.senders[&id].requests.get(&number)
+        {
+            let request = self.requests.get_mut(key).expect("the request exists");
+            request.repeats = Some(ForwarderId { epoch, ..id });
+        }
     }
 
     /// Closes a link whose forwarder has violated the protocol.
@@ -276,7 +298,8 @@ impl Admission {
         let from = Some(id);
         let stage = Stage::Deferred;
         let is_expedited = guard.is_some() && work.is_priority();
-        self.requests.insert(key, Request { from, number, work, guard, is_expedited, stage });
+        self.requests
+            .insert(key, Request { from, number, work, guard, is_expedited, repeats: None, stage });
         mutant!(GuardAtArrival => self.exempt_from_guard(key));
         self.lock(key);
     }
@@ -437,7 +460,7 @@ impl Admission {
         while let Some(&key) = self.granted.get(next) {
             next += 1;
             // The request may have been abandoned after its lock was granted.
-            if self.requests.contains_key(&key) && self.passes_guard(key) {
+            if self.requests.contains_key(&key) && self.passes_guard(key) && self.may_run(key) {
                 self.start(key);
             }
         }
@@ -448,6 +471,24 @@ impl Admission {
         } else {
             u64::MAX
         };
+    }
+
+    /// Fails a repeated write that could undo a newer one, and records every other write for that check
+    /// (rule B12).
+    fn may_run(&mut self, key: u64) -> bool {
+        let Request { work, repeats, .. } = &self.requests[&key];
+        if let Some(id) = *repeats {
+            if !self.departures.is_untouched(id, work.range()) {
+                cover!("repeated write refused");
+                self.conclude(key, Verdict::Done(Err(ClientError::Interrupted)));
+                return false;
+            }
+            cover!("write repeated after a suspension");
+        }
+        if !self.departures.is_empty() && work.has_effect() {
+            self.departures.record(work.range(), repeats.map(|id| id.generation), self.now_us);
+        }
+        true
     }
 
     fn start(&mut self, key: u64) {

@@ -299,6 +299,7 @@ impl Rig {
             forwarders,
             unit: Default::default(),
             restricted: Vec::new(),
+            repeats_writes: true,
         };
         self.send_shared(SharedMessage::Event(SharedEvent::Roster(roster)));
     }

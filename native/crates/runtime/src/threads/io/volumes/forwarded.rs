@@ -112,9 +112,9 @@ impl ForwardedRequests {
 /// Returns the number and the size of a large read or write. The admission rejects an oversized one.
 fn transfer_of(message: &ToHead) -> Option<(u64, Transfer)> {
     let (number, op): (u64, &ClientOp) = match message {
-        ToHead::Request { number, op } | ToHead::Guarded { number, work: Work::Io(op), .. } => {
-            (*number, op)
-        }
+        ToHead::Request { number, op }
+        | ToHead::Repeated { number, op, .. }
+        | ToHead::Guarded { number, work: Work::Io(op), .. } => (*number, op),
         _ => return None,
     };
     let bytes = op.data_bytes();
