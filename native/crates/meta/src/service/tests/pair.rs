@@ -143,12 +143,16 @@ fn a_voter_that_is_vouched_for_continues_only_if_it_wins() {
 
 #[test]
 fn vouching_does_not_override_the_storage() {
-    let mut cluster = TestCluster::pair(14, storage(), 1);
-    cluster.restore_to_time_alone();
-    cluster.start(1);
-    cluster.vouch(1);
-    cluster.run_ms(20_000);
-    assert!(!cluster.is_alone(1));
+    let leads = || {
+        let mut cluster = TestCluster::pair(14, storage(), 1);
+        cluster.restore_to_time_alone();
+        cluster.start(1);
+        cluster.run_ms(5_000);
+        assert!(cluster.vouch(1));
+        cluster.run_ms(20_000);
+        cluster.is_alone(1)
+    };
+    assert_eq!(without_and_with(Mutant::VouchOverridesStorage, leads), [false, true]);
 }
 
 #[test]
@@ -193,7 +197,9 @@ fn a_restored_only_voter_without_a_tie_breaker_never_leads() {
         cluster.run_ms(20_000);
         cluster.vouch(1) || cluster.is_alone(1)
     };
-    assert_eq!(without_and_with(Mutant::LoneVoterNotConfirmed, leads), [false, true]);
+    for mutant in [Mutant::LoneVoterNotConfirmed, Mutant::OutdatedPeerVouched] {
+        assert_eq!(without_and_with(mutant, leads), [false, true], "{mutant:?}");
+    }
 }
 
 #[test]

@@ -72,6 +72,7 @@ impl LoneStart {
     /// Ends the wait because this peer is known not to be an image. A storage must still answer, because it
     /// also knows whether this peer was given up (rule T12).
     pub fn vouch<S: LogStore>(&mut self, cx: &Context<S>) {
+        mutant!(VouchOverridesStorage => return self.confirm());
         if self.claim(cx).is_none_or(|claim| claim.breaker == TieBreaker::Operator) {
             self.confirm();
         }

@@ -113,7 +113,9 @@ impl<S: LogStore> MetaService<S> {
     pub fn vouch(&mut self, now: Now) -> bool {
         self.cx.set_time(now);
         let is_behind = self.lone_start.is_waiting() && !self.is_state_logged();
-        if is_behind || self.lost_log() {
+        let is_outdated = is_behind || self.lost_log();
+        mutant!(OutdatedPeerVouched => let is_outdated = false);
+        if is_outdated {
             return false;
         }
         self.lone_start.vouch(&self.cx);
