@@ -524,6 +524,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'failures.md#only-one-replica-returns',
     'The only available replica of some data has restarted, and no other replica has confirmed that it is current.',
   ],
+  replicas_differ: [
+    'error',
+    'failures.md#replicas-that-differ',
+    'The replicas of some blocks differ, and nothing shows which one is right.',
+  ],
   requests_held: [
     'warning',
     'troubleshooting.md#my-machine-or-application-hangs',

@@ -40,6 +40,7 @@ export const impacts: Readonly<Record<string, Impact>> = {
   ranges_lost: 'lost_data',
   recovered_twice: 'risks_data',
   replica_unverified: 'stops_clients',
+  replicas_differ: 'lost_data',
   restricted_client: 'no_view',
   service_down: 'stops_clients',
   tie_break_lost: 'no_view',

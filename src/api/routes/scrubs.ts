@@ -7,15 +7,17 @@ import { diskCheckTask } from '../../services/volume/scrub-task.ts'
 import { define } from '../route.ts'
 import { ById, Model, Name, Nullable } from './schemas.ts'
 
-const Ranges = Type.Array(
-  Model('Range', {
-    offset: Type.Integer({ description: 'bytes' }),
-    length: Type.Integer({ description: 'bytes' }),
-  }),
-)
+const Range = Model('Range', {
+  offset: Type.Integer({ description: 'bytes' }),
+  length: Type.Integer({ description: 'bytes' }),
+})
+const Ranges = Type.Array(Range)
 
 const DamageSchema = Model('Damage', {
   ranges: Ranges,
+  disputed: Type.Array(Range, {
+    description: 'the ranges whose replicas differ, in the volume or in one of its snapshots',
+  }),
   abandoned: Type.Object(
     { ranges: Ranges, bytes: Type.Integer() },
     {

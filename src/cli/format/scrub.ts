@@ -71,6 +71,8 @@ export function formatDamage(damage: Reply<'volume.damage'>, scrub: Scrub | null
     one =>
       `bytes ${one.offset}..${one.offset + one.length}: no good replica (${formatSize(one.length)})`,
   )
+  for (const { offset, length } of damage.disputed)
+    lines.push(`bytes ${offset}..${offset + length}: the replicas differ (${formatSize(length)})`)
   if (damage.unnamed_bytes > 0)
     lines.push(
       `one disk found ${formatSize(damage.unnamed_bytes)} more lost data than a scrub can list: ` +

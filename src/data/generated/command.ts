@@ -1818,6 +1818,21 @@ export type Command =
     }
   | {
       /**
+       * Records that the replicas of some blocks differ while nothing shows which one is right, or that
+       * this has ended. Idempotent. Blocks beyond the limit are not recorded.
+       */
+      type: 'mark_disputed'
+      /** The volume that owns the layer. */
+      volume: VolumeId
+      /** The layer that holds the blocks. */
+      layer: LayerId
+      /** The blocks. */
+      ranges: Array<BlockRange>
+      /** Whether they are disputed now. */
+      is_disputed: boolean
+    }
+  | {
+      /**
        * Gives detached clones the content of a snapshot of their source, all or none. A clone grows to
        * the size of that snapshot. Rejected if one is protected, or has snapshots of its own.
        */

@@ -500,7 +500,7 @@ export type Conversion =
 /** The progress of one [`GroupMember`]. The group is sealed when all of them are `Done`. */
 export type CutStep = 'writing' | 'holding' | 'done'
 
-/** The lost blocks of a volume. A volume without any has no record. */
+/** The lost and the disputed blocks of a volume. A volume without any has no record. */
 export type DamageRecord = {
   /** The damaged volume. */
   volume: VolumeId
@@ -516,6 +516,8 @@ export type DamageRecord = {
    * scrub clears the count.
    */
   unlisted_scrub: number
+  /** The disputed blocks, in ascending order of layer and block. */
+  disputed?: Array<DisputedRange>
 }
 
 /** A backup whose own objects are missing or corrupt. The later ones of its chain build on it. */
@@ -581,6 +583,16 @@ export type DiskResult = {
   result: ScrubResult
   /** Whether a later scrub has read the same blocks, so that `result.postponed` is out of date. */
   is_superseded: boolean
+}
+
+/** Consecutive 4 KiB blocks of a layer whose replicas differ, while nothing shows which one is right. */
+export type DisputedRange = {
+  /** The layer that holds the blocks. */
+  layer: LayerId
+  /** The first block, counted from the start of the volume. */
+  first: number
+  /** The number of blocks. */
+  count: number
 }
 
 /** One record of the control processes. */

@@ -136,3 +136,17 @@ export function corruptAsLastWrite(path: string, byte: number): void {
     closeSync(file)
   }
 }
+
+/**
+ * Changes the cell at this byte offset without changing its checksum, which is what a lost write looks
+ * like. The change is the generator polynomial of CRC-32/AUTOSAR, which leaves no remainder.
+ */
+export function changeUndetectably(path: string, offset: number): void {
+  const file = openSync(path, 'r+')
+  try {
+    for (const [at, bits] of [0x5f, 0x6a, 0xbe, 0x91, 0x01].entries()) flip(file, offset + at, bits)
+    fsyncSync(file)
+  } finally {
+    closeSync(file)
+  }
+}

@@ -154,8 +154,13 @@ scrub('shows unlisted lost blocks and the time of the last scrub', () => {
   const disk = { disk: 1, peer: 'p1', result, running: null, is_away: false }
   const done = { id: 4, asked_at: 'then', is_done: true, disks: [disk] }
   const abandoned = { ranges: [], bytes: 0 }
-  const named = { ranges: [{ offset: 8192, length: 3 * 4096 }], unnamed_bytes: 8192, abandoned }
-  const none = { ranges: [], unnamed_bytes: 0, abandoned }
+  const named = {
+    ranges: [{ offset: 8192, length: 3 * 4096 }],
+    unnamed_bytes: 8192,
+    disputed: [],
+    abandoned,
+  }
+  const none = { ranges: [], unnamed_bytes: 0, disputed: [], abandoned }
   assert.equal(formatDamage(named, done).split('\n'), [
     'bytes 8192..20480: no good replica (12KiB)',
     'one disk found 8KiB more lost data than a scrub can list: overwrite the listed ranges and scrub again to see the rest',

@@ -31,7 +31,7 @@ async function awaitFiles(node: GuestNode, more: number): Promise<void> {
   assert.ok(node.isRunning && durable(node).length >= count, `${node.name} has stopped writing`)
 }
 
-/** Pauses the peer that runs the head until the others have suspended it. Returns its guest and its processes. */
+/** Pauses the head's peer until the others have suspended it. Returns its guest and its processes. */
 async function suspendHead() {
   const { head } = await api().call('volume.show', { params: { name: 'ocfs' } })
   const suspensions = async () =>
@@ -50,7 +50,13 @@ before(test, async () => {
   preparePackages('curl')
   const env = { SHOAL_VM_PACKAGES: unpackedTree('ocfs2-tools') }
   await cluster.up()
-  const body = { name: 'ocfs', size: 120 << 20, policy: 'default', shared: true }
+  const body = {
+    name: 'ocfs',
+    size: 120 << 20,
+    policy: 'default',
+    block_size: 512 as const,
+    shared: true,
+  }
   await api().call('volume.create', { body })
   for (const number of [1, 2]) {
     const { api } = cluster.peer(`p${number}`)

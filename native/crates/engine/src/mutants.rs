@@ -136,6 +136,12 @@ pub enum Mutant {
     DuplicateApplied,
     /// A forwarder that was suspended resends its old writes after it has registered again (rule B6).
     SuspendedWritesResent,
+    /// A head performs the write of a suspended forwarder although its range has been written since.
+    RepeatedOverNewerWrite,
+    /// A head performs such a write although it has not seen all writes since the suspension.
+    RepeatedWithoutHistory,
+    /// A forwarder resends the write of a client that is gone.
+    AbandonedWriteResent,
     /// The head of a shared volume reports an attachment as fenced while writes from that
     /// attachment are still in flight.
     FenceBeforeDrain,
@@ -328,6 +334,10 @@ pub enum Mutant {
     RestartedVoterContinues,
     /// A voter that starts as the only one continues without a confirmation that its log is current.
     LoneVoterNotConfirmed,
+    /// A voter that is vouched for does not ask the storage whether it was given up.
+    VouchOverridesStorage,
+    /// A voter is vouched for although it has seen a newer state than its log has.
+    OutdatedPeerVouched,
     /// A voter follows a leader that lacks its committed entries, because most voters were restored.
     RolledBackLeaderFollowed,
     /// A peer notices restored voters only by the entries in its log and by the index of a grant.
@@ -366,6 +376,14 @@ pub enum Mutant {
     OddShardNotNamed,
     /// A member forgets a difference between replicas if the check that follows it fails.
     SuspicionDropped,
+    /// A member serves a block in which the replicas are known to differ.
+    DisputedBlockServed,
+    /// A member serves such a block if it is read through several layers.
+    DisputeIgnoredInChain,
+    /// A member serves such a block unless it has found the difference itself, in this run.
+    ListedDisputeIgnored,
+    /// A dispute ends as soon as the member with the other version is out of sync.
+    DisputeEndsWithoutAbsentMember,
     /// A new leader receives no report about a disk until a head repeats it.
     ReportsNotResent,
     /// A peer without a vote waits for a lost poll to time out, although a grant shows that it is behind.

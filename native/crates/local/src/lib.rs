@@ -8,6 +8,7 @@ mod authority;
 mod chains;
 mod compression;
 mod disks;
+mod disputes;
 mod heads;
 mod integrity;
 mod keys;
@@ -29,6 +30,7 @@ pub use authority::{AuthorityDuty, AuthorityStep, StoredAuthority};
 pub use chains::{ChainCache, ChainTracker, chain_of, volume_chains};
 pub use compression::{CompressedVolumes, CompressionTracker};
 pub use disks::{is_owned_elsewhere, new_disk, resize, set_initial_weight};
+pub use disputes::{dispute_report, disputes_on, obsolete_disputes};
 pub use heads::{detach_missing_devices, head_config, head_reads};
 pub use integrity::{
     lost_blocks_on, pending_scrubs, recovered_blocks, unreported_losses, volume_block,

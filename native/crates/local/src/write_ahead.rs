@@ -272,6 +272,7 @@ fn is_order(event: &MemberEvent) -> bool {
         | MemberEvent::Disconnected { .. }
         | MemberEvent::Repair { .. }
         | MemberEvent::Audit { .. }
+        | MemberEvent::Disputes(_)
         | MemberEvent::RetryComparisons
         | MemberEvent::DistantDisks(_)
         | MemberEvent::StoreFenced => false,

@@ -82,6 +82,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::OldHeadTrusted, "shared", 20),
     (Mutant::DuplicateApplied, "shared", 4),
     (Mutant::SuspendedWritesResent, "shared", 5),
+    (Mutant::RepeatedOverNewerWrite, "shared", 5),
     (Mutant::FenceBeforeDrain, "shared", 8),
     (Mutant::SealBeforeConfirm, "shared", 16),
     // These need a recovery that misses writes or changes.
@@ -397,6 +398,14 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::RenamePanics,
     Mutant::RepairWaitsForFormerJoiner,
     Mutant::CacheOutlivesFlatten,
+    Mutant::RepeatedWithoutHistory,
+    Mutant::AbandonedWriteResent,
+    Mutant::VouchOverridesStorage,
+    Mutant::OutdatedPeerVouched,
+    Mutant::DisputedBlockServed,
+    Mutant::DisputeIgnoredInChain,
+    Mutant::ListedDisputeIgnored,
+    Mutant::DisputeEndsWithoutAbsentMember,
 ];
 
 #[test]

@@ -1566,6 +1566,19 @@ commands! {
         peer: PeerId,
     } => cluster.maintenance.restore_vote(&mut cluster.journal, &cluster.peers, *peer);
 
+    /// Records that the replicas of some blocks differ while nothing shows which one is right, or that
+    /// this has ended. Idempotent. Blocks beyond the limit are not recorded.
+    1000 since 6 => MarkDisputed {
+        /// The volume that owns the layer.
+        volume: VolumeId,
+        /// The layer that holds the blocks.
+        layer: shoal_types::LayerId,
+        /// The blocks.
+        ranges: Vec<BlockRange>,
+        /// Whether they are disputed now.
+        is_disputed: bool,
+    } => cluster.integrity.mark_disputed(&cluster.volumes, *volume, *layer, ranges, *is_disputed);
+
     /// Gives detached clones the content of a snapshot of their source, all or none. A clone grows to
     /// the size of that snapshot. Rejected if one is protected, or has snapshots of its own.
     1630 since 6 => ResetClones {

@@ -81,8 +81,8 @@ pub use records::faults::{Exclusion, ExclusionCause, Faults, Incident};
 pub use records::grant::{Grant, GrantScope, Rights};
 pub use records::held_names::{HeldName, NameClaim, NameKind};
 pub use records::integrity::{
-    BACKGROUND_SCRUB, BlockRange, DISK_CHECK_ID_MIN, Damage, DiskResult, Integrity, LostRange,
-    Scrub, ScrubResult,
+    BACKGROUND_SCRUB, BlockRange, DISK_CHECK_ID_MIN, Damage, DiskResult, DisputedRange, Integrity,
+    LostRange, Scrub, ScrubResult,
 };
 pub use records::io_limits::{IoLimits, project_rates};
 pub use records::iscsi::{

@@ -139,6 +139,9 @@ pub const DISK_CHECKS_MAX: usize = 1_000;
 pub const LOST_RANGES_MAX: usize = 32_768;
 /// The maximum number of ranges of lost blocks of one volume.
 pub const LOST_RANGES_PER_VOLUME_MAX: usize = 16_384;
+/// The maximum number of disputed blocks of all volumes. Further ones are withheld only by the member
+/// that has found them, until it restarts.
+pub const DISPUTED_BLOCKS_MAX: u64 = 32_768;
 /// The maximum number of outcomes that are cached for retried proposals.
 pub const CACHED_OUTCOMES_MAX: usize = 4_096;
 /// The maximum total encoded size of the cached outcomes.

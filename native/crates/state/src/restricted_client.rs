@@ -169,7 +169,8 @@ impl<'a> Needs<'a> {
             | ReturnPeer { .. } | GiveUpDisks { .. } | TakeBackDisks { .. } | PgPromote { .. } | SetFillFactors { .. }
             | SetMoveRates { .. } | GrowPolicy { .. } | ReturnDisk { .. } | SetPolicyGrowth { .. } | SetLongestLease { .. }
             | ReportReplicas { .. } | CloseInventory { .. } | RequestScrub { .. } | RecordScrubResult { .. } | RecordLostBlocks { .. }
-            | ClearLostBlocks { .. } | CreateApiToken { .. } | RevokeApiToken { .. } | SetApiEndpoint { .. } | SetApiCa { .. }
+            | ClearLostBlocks { .. } | MarkDisputed { .. }
+            | CreateApiToken { .. } | RevokeApiToken { .. } | SetApiEndpoint { .. } | SetApiCa { .. }
             | SetApiCertificate { .. } | SetAutomaticPolicy { .. } | DeferMinInSync { .. } | BeginSnapshots { .. }
             | AbortSnapshots { .. } | ReportLayers { .. } | DeleteSnapshots { .. } | RollbackVolume { .. } | CloneSnapshot { .. }
             | FlattenVolume { .. } | OpenSnapshot { .. } | LayerPurged { .. } | SetSchedules { .. } | SetShared { .. }

@@ -4,12 +4,7 @@
 
 import type { Finding } from '../../../common/finding.ts'
 import { formatSize } from '../../../common/units.ts'
-import {
-  type ClusterState,
-  isActive,
-  type LostRange,
-  type VolumeRecord,
-} from '../../../data/state.ts'
+import { type ClusterState, isActive, type VolumeRecord } from '../../../data/state.ts'
 import { disposablePolicies } from '../../../state/documents/disposable.ts'
 
 const blockBytes = 4096
@@ -25,6 +20,8 @@ export interface DamageRange {
 /** The lost blocks of one volume. */
 export interface Damage {
   ranges: DamageRange[]
+  /** The ranges whose replicas differ in any layer, and whose reads fail too. */
+  disputed: DamageRange[]
   /**
    * A lower bound on the lost bytes that `ranges` omits, because they did not fit into a scrub's
    * report or into the cluster state. If it is 0, `ranges` lists every known lost block.
@@ -38,9 +35,11 @@ export interface Damage {
  */
 export function damageOf(state: ClusterState, volume: VolumeRecord): Damage {
   const damage = state.damage.find(one => one.volume === volume.id)
-  if (!damage) return { ranges: [], unnamed_bytes: 0 }
+  if (!damage) return { ranges: [], disputed: [], unnamed_bytes: 0 }
   const ranges = mergeRanges(damage.ranges, volume.size_bytes)
-  return { ranges, unnamed_bytes: damage.unlisted_blocks * blockBytes }
+  const inOrder = (damage.disputed ?? []).toSorted((one, other) => one.first - other.first)
+  const disputed = mergeRanges(inOrder, volume.size_bytes)
+  return { ranges, disputed, unnamed_bytes: damage.unlisted_blocks * blockBytes }
 }
 
 /** Returns the volumes whose snapshots a clone reads, including deleted ones, the nearest first. */
@@ -49,15 +48,16 @@ export function ancestorsOf(state: ClusterState, { parent }: VolumeRecord): Volu
   return found ? [found, ...ancestorsOf(state, found)] : []
 }
 
-/** Returns one `blocks_lost` error for each volume that has lost blocks. */
+/** Returns an error for each volume that has lost blocks, and for each whose replicas differ. */
 export function lostBlockFindings(state: ClusterState): Finding[] {
   const damaged = new Set(state.damage.map(damage => damage.volume))
   if (damaged.size === 0) return []
   const volumes = state.volumes.filter(one => damaged.has(one.id) && !one.recycled)
   const disposable = disposablePolicies(state)
   return volumes.flatMap(volume => {
+    const damage = damageOf(state, volume)
     const found = isActive(volume)
-      ? findingsOf(volume, damageOf(state, volume))
+      ? [...findingsOf(volume, damage), ...disputeFindings(volume, damage)]
       : inheritedLoss(state, volume)
     return disposable.has(volume.policy) ? found.map(one => asDisposable(volume, one)) : found
   })
@@ -66,6 +66,14 @@ export function lostBlockFindings(state: ClusterState): Finding[] {
 function asDisposable({ name, parent }: VolumeRecord, finding: Finding): Finding {
   const next = parent ? `shoal volume reset ${name}` : finding.next
   return { ...finding, health: 'ok', code: 'disposable_damaged', next }
+}
+
+function disputeFindings({ name }: VolumeRecord, { disputed }: Damage): Finding[] {
+  const bytes = disputed.reduce((sum, range) => sum + range.length, 0)
+  if (bytes === 0) return []
+  const message = `volume ${name}: the replicas of ${formatSize(bytes)} differ, and nothing shows which one is right; reads of these blocks fail`
+  const next = `bring back any disks that are down; otherwise list the ranges: shoal volume show ${name} --damage; then restore them from a backup, and delete the snapshots that contain them`
+  return [{ health: 'error', code: 'replicas_differ', message, next }]
 }
 
 /**
@@ -105,8 +113,11 @@ function findingsOf({ name, tree }: VolumeRecord, { ranges, unnamed_bytes }: Dam
   )
 }
 
-/** Converts blocks to bytes, and joins adjacent ranges that different scrubs reported. */
-function mergeRanges(lost: readonly LostRange[], sizeBytes: number): DamageRange[] {
+/** Converts blocks to bytes, and joins the ranges that touch. `lost` is sorted by its first blocks. */
+function mergeRanges(
+  lost: readonly { first: number; count: number }[],
+  sizeBytes: number,
+): DamageRange[] {
   const ranges: DamageRange[] = []
   for (const { first, count } of lost) {
     const last = ranges.at(-1)
@@ -114,7 +125,8 @@ function mergeRanges(lost: readonly LostRange[], sizeBytes: number): DamageRange
     const end = offset + count * blockBytes
     const isInLastBlock = end > sizeBytes && end - sizeBytes < blockBytes
     const length = (isInLastBlock ? sizeBytes : end) - offset
-    if (last && last.offset + last.length === offset) last.length += length
+    if (last && last.offset + last.length >= offset)
+      last.length = Math.max(last.length, offset + length - last.offset)
     else ranges.push({ offset, length })
   }
   return ranges

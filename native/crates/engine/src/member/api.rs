@@ -166,6 +166,8 @@ pub enum MemberEvent {
         /// The first block to compare, a multiple of [`AUDIT_BLOCKS`](super::AUDIT_BLOCKS).
         block: u64,
     },
+    /// Replaces the chunks of this disk's PGs that the cluster state lists as disputed (rule 63).
+    Disputes(Vec<DisputedChunk>),
     /// Allows the member to serve a PG, because the cluster state counts this disk as in sync and
     /// not in need of a rebuild. Either the PG was created with this disk, or the replica has been
     /// rebuilt since (rule 30).
@@ -267,6 +269,13 @@ pub enum MemberOutput {
         /// Whether they are equal now.
         outcome: AuditOutcome,
     },
+    /// A dispute has begun or ended, which the cluster state should record (rule 63).
+    Dispute {
+        /// The blocks concerned.
+        chunk: DisputedChunk,
+        /// Whether they are disputed now.
+        is_open: bool,
+    },
     /// The deletion of a layer is durable.
     LayerDeleted {
         /// The deleted layer.
@@ -284,6 +293,20 @@ pub enum MemberOutput {
         /// The error that the store returned.
         error: StoreError,
     },
+}
+
+/// Blocks of one chunk in which the replicas differ, or rows whose shards do not fit together, while
+/// nothing shows which member is right (rule 63).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DisputedChunk {
+    /// The PG of the chunk.
+    pub pg: PgId,
+    /// The layer of the chunk.
+    pub layer: LayerId,
+    /// The first block or row, a multiple of [`AUDIT_BLOCKS`](super::AUDIT_BLOCKS).
+    pub block: u64,
+    /// One bit for each block or row from there on.
+    pub mask: u32,
 }
 
 /// A replica that could not be verified after a start (rule 34).

@@ -42,6 +42,7 @@ mod write;
 
 use std::collections::BTreeSet;
 
+use shoal_types::erasure::ShardWrite;
 use shoal_types::message::{PgInstall, WriteRequest};
 use shoal_types::{
     DiskId, LayerId, PgEpoch, PgId, PgView, PolicyId, Refusal, Reply, Request, StoreError, StoreOp,
@@ -49,8 +50,8 @@ use shoal_types::{
 };
 
 pub use api::{
-    ApprovedRead, AuditOutcome, JoinFailure, JoinPhase, JoinProgress, MemberConfig, MemberEvent,
-    MemberOutput, ReadLayers, Recovered, RepairOutcome, ReplyTo, ResyncNeeded,
+    ApprovedRead, AuditOutcome, DisputedChunk, JoinFailure, JoinPhase, JoinProgress, MemberConfig,
+    MemberEvent, MemberOutput, ReadLayers, Recovered, RepairOutcome, ReplyTo, ResyncNeeded,
 };
 pub use integrity::{AUDIT_BLOCKS, COMPARISON_RETRY_US};
 pub use state::{ChainTable, VolumeChains};
@@ -152,6 +153,7 @@ impl Member {
             MemberEvent::Audit { pg, layer, block } => {
                 self.audits.start(ChunkAt { pg, layer, block }, replicas, volumes, outbox);
             }
+            MemberEvent::Disputes(listed) => self.audits.disputes.set_listed(listed),
             MemberEvent::Admit { pg, epoch } => self.on_admit(pg, epoch),
             MemberEvent::RetryComparisons => {
                 self.comparisons.retry(replicas, outbox);
@@ -176,10 +178,10 @@ impl Member {
     /// Returns what the store has to read for a head's request, if this member would answer it with
     /// exactly those blocks. The caller may then read them without passing the request to the member.
     ///
-    /// Returns `None` for other requests, for reads that would be refused, and for rows that have a
-    /// pending shard.
+    /// Returns `None` for other requests, for reads that would be refused, for rows that have a
+    /// pending shard, and while any block is disputed.
     pub fn approve_read<'a>(&self, request: &'a Request) -> Option<ApprovedRead<'a>> {
-        if self.splits.running().is_some() {
+        if self.splits.running().is_some() || !self.audits.disputes.is_empty() {
             return None;
         }
         self.splits.check(request, &self.replicas, &self.volumes).ok()?;
@@ -202,10 +204,10 @@ impl Member {
         self.resyncs.copying_bytes()
     }
 
-    /// Returns whether any replica is being compared, or any chunk is suspected. The caller must then send
-    /// [`MemberEvent::RetryComparisons`] periodically.
+    /// Returns whether any replica is being compared, or any chunk is suspected or disputed. The
+    /// caller must then send [`MemberEvent::RetryComparisons`] periodically.
     pub fn is_comparing(&self) -> bool {
-        !self.comparisons.is_empty() || self.has_suspicions()
+        !self.comparisons.is_empty() || self.has_suspicions() || !self.audits.disputes.is_empty()
     }
 
     /// Returns whether a scrub has found a difference that no check has settled yet (rule 62).
@@ -261,10 +263,16 @@ impl Member {
             Request::Write(write) => self.write(to, write)?,
             Request::WriteShard(write) => {
                 let live = self.resyncs.live_writes(write.pg);
+                let ShardWrite { pg, layer, row: block, rows: blocks, version, .. } = write;
+                let has_shard = write.body.is_some();
                 self.writes.write_shard(to, write, live, replicas, volumes, outbox)?;
+                if has_shard {
+                    self.audits.disputes.on_write(Run { pg, layer, block, blocks }, version);
+                }
             }
             Request::Read { volume, pg, layer, block, blocks, head_epoch, pg_epoch } => {
                 let access = ReadAccess { volume, pg, layer, head_epoch, pg_epoch };
+                access.check_undisputed(block, blocks, &self.audits.disputes, replicas, volumes)?;
                 BlockRead::start(to, access, block, blocks, replicas, volumes, outbox)?;
             }
             Request::Extents {
@@ -350,7 +358,9 @@ impl Member {
     fn write(&mut self, to: ReplyTo, write: WriteRequest) -> Result<(), Refusal> {
         let Self { replicas, volumes, outbox, .. } = self;
         let live = self.resyncs.live_writes(write.pg);
+        let version = write.version;
         if let Some(written) = self.writes.write(to, write, live, replicas, volumes, outbox)? {
+            self.audits.disputes.on_write(written, version);
             self.audits.cancel_overlapping(written, outbox);
             self.repairs.on_write(written);
         }
@@ -475,8 +485,13 @@ impl Member {
             (RequestStep::Extents(list), Changed { entries, more }) => {
                 outbox.reply(to, list.reply(&entries, more));
             }
-            (RequestStep::Chain(query), Resolved(found)) => {
-                self.chain_reads.on_resolved(to, query, found, replicas, volumes, outbox)?;
+            (RequestStep::Chain(mut query), Resolved(mut found)) => {
+                if let Some(op) = query.apply_pending(&mut found) {
+                    outbox.submit_for(to, RequestStep::Chain(query), op);
+                    return Ok(());
+                }
+                query.check_undisputed(&found, &self.audits.disputes, replicas)?;
+                self.chain_reads.on_resolved(to, *query, found, replicas, volumes, outbox)?;
             }
             (RequestStep::Chain(query), Changed { entries, more }) => {
                 outbox.reply(to, query.list_extents(&entries, more, replicas, volumes)?);
@@ -616,6 +631,7 @@ impl Member {
             if phase == Phase::Draining {
                 self.replicas.split(mapping, &mut self.outbox);
                 self.audits.suspicions.on_split(mapping, &self.volumes);
+                self.audits.disputes.on_split(mapping, &self.volumes);
             }
             self.splits.advance();
             while let Some(event) = self.splits.release() {
@@ -661,6 +677,7 @@ impl Member {
         }
         self.audits.cancel(|at, _| at.pg == pg, outbox);
         self.audits.suspicions.on_view(pg);
+        self.audits.disputes.on_view(pg);
         self.repairs.fallbacks().on_view(replica);
         // An evicted member may never reply.
         let targets: Vec<DiskId> = replica.current_view().targets().collect();

@@ -11,7 +11,7 @@ use super::harness::*;
 type Chunk = Vec<(Version, PgEpoch, BlockState)>;
 
 /// Returns a chunk in which only block 8 has data. The watermark of the harness is 3.7.
-fn chunk(byte: u8, seq: u64) -> Chunk {
+pub fn chunk(byte: u8, seq: u64) -> Chunk {
     let data = Bytes::from(vec![byte; 4096]);
     let crc = checksum::block_crc(LAYER, 8, &data);
     let mut blocks = vec![(Version::ZERO, PgEpoch::ZERO, BlockState::Absent); 32];
@@ -19,7 +19,7 @@ fn chunk(byte: u8, seq: u64) -> Chunk {
     blocks
 }
 
-fn in_sync(members: &[DiskId]) -> Harness {
+pub fn in_sync(members: &[DiskId]) -> Harness {
     let mut harness = Harness::new(true);
     let (in_sync, members) = (members.to_vec(), members.to_vec());
     let view = PgView { shards: None, pg: PG, epoch: PgEpoch(5), in_sync, joining: None, members };
@@ -28,7 +28,7 @@ fn in_sync(members: &[DiskId]) -> Harness {
 }
 
 /// Starts an audit, and returns the member together with its digest of `own`.
-fn audit(own: &Chunk) -> (Harness, message::ChunkDigest) {
+pub fn audit(own: &Chunk) -> (Harness, message::ChunkDigest) {
     audit_among(&[ME, S], own)
 }
 
@@ -46,7 +46,7 @@ fn audit_among(members: &[DiskId], own: &Chunk) -> (Harness, message::ChunkDiges
 }
 
 /// Runs an audit until the member has requested the blocks of a replica that is at version 3.6.
-fn differing(own: Chunk) -> Harness {
+pub fn differing(own: Chunk) -> Harness {
     differing_among(&[ME, S], own)
 }
 
@@ -62,7 +62,7 @@ fn blocks_of(chunk: Chunk) -> Reply {
     Reply::CopyBlocks { blocks: chunk.into_iter().map(block).collect() }
 }
 
-fn send_blocks(harness: &mut Harness, chunk: Chunk) {
+pub fn send_blocks(harness: &mut Harness, chunk: Chunk) {
     harness.answer(blocks_of(chunk));
 }
 
@@ -80,6 +80,7 @@ fn vote(byte: u8) -> Harness {
 
 fn outcome(harness: &mut Harness) -> Option<AuditOutcome> {
     assert!(!harness.member.is_auditing() && harness.ops.is_empty());
+    harness.other.retain(|output| !matches!(output, MemberOutput::Dispute { .. }));
     match harness.other.pop()? {
         MemberOutput::ChunkDiffered { other: S, blocks: 1, outcome, .. } => Some(outcome),
         other => panic!("unexpected output: {other:?}"),
@@ -135,7 +136,7 @@ fn an_outvoted_replica_is_still_partial_after_a_restart() {
 }
 
 #[test]
-fn a_difference_under_equal_versions_is_only_reported() {
+fn a_difference_under_equal_versions_changes_no_replica() {
     let mut harness = differing(chunk(1, 6));
     send_blocks(&mut harness, chunk(2, 6));
     assert_eq!(outcome(&mut harness), Some(AuditOutcome::Unresolved));

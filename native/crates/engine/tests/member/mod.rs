@@ -2,6 +2,7 @@
 
 mod audit;
 mod cluster_recovery;
+mod disputes;
 mod dropped_replicas;
 mod harness;
 mod history;

@@ -38,6 +38,7 @@ mod peer_files;
 mod recovery;
 mod rpc;
 mod shutdown;
+mod socket_watch;
 mod startup_sync;
 mod volumes;
 
@@ -107,6 +108,7 @@ pub struct Supervisor {
     peer_queries: PeerQueries,
     liveness: LivenessEvents,
     memory: MemoryTrimmer,
+    sockets: socket_watch::SocketWatch,
     /// The map epoch whose PG views the stores and heads have received.
     distributed_epoch: Option<MapEpoch>,
     /// The state that every component has been brought into agreement with.
@@ -133,6 +135,7 @@ impl Supervisor {
             state_queries: StateQueries::new(context.clone()),
             peer_queries: PeerQueries::new(context.clone()),
             liveness: LivenessEvents::new(context.clone()),
+            sockets: socket_watch::SocketWatch::default(),
             memory: MemoryTrimmer::new(context.pool.clone()),
             distributed_epoch: None,
             reconciled: None,
@@ -276,6 +279,7 @@ impl Supervisor {
         self.membership.update_join_gate();
         self.review_io_placement();
         self.memory.tick(clock::now_ms());
+        self.sockets.tick(&self.context, &mut self.heads, clock::now_ms());
     }
 
     fn review_io_placement(&self) {
@@ -527,6 +531,7 @@ impl Supervisor {
             StoreNotice::ReplicasDiffer { other, outcome } => {
                 self.integrity.on_replicas_differ(disk, other, outcome)
             }
+            StoreNotice::Dispute { chunk, is_open } => self.integrity.on_dispute(chunk, is_open),
             StoreNotice::Readable(block) => self.integrity.on_readable(disk, block),
             StoreNotice::ScrubDone(result) => self.integrity.on_scrub_done(disk, &result),
             StoreNotice::ScrubCursor(position) => self.integrity.on_scrub_position(disk, position),

@@ -1,7 +1,7 @@
 //! Checks that an audit (docs/internals/protocol.md, rule 36) finds no difference between replicas,
 //! except in the chunk that the run has erased.
 
-use shoal_engine::member::AuditOutcome;
+use shoal_engine::member::{AuditOutcome, DisputedChunk};
 use shoal_types::{DiskId, PgId};
 
 use crate::context::Context;
@@ -33,6 +33,13 @@ impl Audits {
             self.repaired_chunks += 1;
         } else {
             cx.fail(format!("an audit of {disk} found a difference in {pg}: {outcome:?}"));
+        }
+    }
+
+    /// Checks that a member withholds blocks only if no audit can tell which member has lost them.
+    pub fn check_dispute(&self, disk: DiskId, chunk: DisputedChunk, cx: &Context) {
+        if !self.has_erased_chunk || restores_erased_chunk(&cx.plan) {
+            cx.fail(format!("{disk} disputes {chunk:?}"));
         }
     }
 }

@@ -156,6 +156,7 @@ impl SimCluster {
             MemberOutput::ChunkDiffered { pg, outcome, .. } => {
                 self.checks.audits.check_difference(id, pg, outcome, cx)
             }
+            MemberOutput::Dispute { chunk, .. } => self.checks.audits.check_dispute(id, chunk, cx),
             // docs/internals/protocol.md, "Disks that fail".
             MemberOutput::StoreLost { .. } => {
                 cx.disk(id).failed = true;

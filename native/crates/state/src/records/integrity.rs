@@ -2,13 +2,14 @@
 //! lost blocks"). Every list here is bounded by [`crate::limits`]. The handlers in
 //! `tables/integrity.rs` change these records, and the data and control processes read them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use shoal_types::{DiskId, VolumeId};
+use shoal_types::{DiskId, LayerId, VolumeId};
 use ts_rs::TS;
 
 use crate::codec::codec_struct;
+use crate::limits::DISPUTED_BLOCKS_MAX;
 
 /// The scrub ID of the periodic background scrub of a disk.
 pub const BACKGROUND_SCRUB: u64 = 0;
@@ -87,7 +88,18 @@ pub struct LostRange {
     pub scrub: u64,
 }
 
-/// The lost blocks of a volume. A volume without any has no record.
+/// Consecutive 4 KiB blocks of a layer whose replicas differ, while nothing shows which one is right.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+pub struct DisputedRange {
+    /// The layer that holds the blocks.
+    pub layer: LayerId,
+    /// The first block, counted from the start of the volume.
+    pub first: u64,
+    /// The number of blocks.
+    pub count: u64,
+}
+
+/// The lost and the disputed blocks of a volume. A volume without any has no record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[ts(rename = "DamageRecord")]
 pub struct Damage {
@@ -101,6 +113,10 @@ pub struct Damage {
     /// The volume's newest scrub when `unlisted_blocks` was set, or 0. The completion of a later
     /// scrub clears the count.
     pub unlisted_scrub: u64,
+    /// The disputed blocks, in ascending order of layer and block.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[ts(as = "Option<Vec<DisputedRange>>", optional)]
+    pub disputed: Vec<DisputedRange>,
 }
 
 /// The scrub results and lost blocks of the cluster.
@@ -155,7 +171,22 @@ impl LostRange {
 
 impl Damage {
     pub(crate) fn new(volume: VolumeId) -> Self {
-        Self { volume, ranges: Vec::new(), unlisted_blocks: 0, unlisted_scrub: 0 }
+        let (ranges, disputed) = (Vec::new(), Vec::new());
+        Self { volume, ranges, unlisted_blocks: 0, unlisted_scrub: 0, disputed }
+    }
+
+    /// Iterates over the disputed blocks of a layer, in ascending order.
+    pub fn disputed_in(&self, layer: LayerId) -> impl Iterator<Item = u64> {
+        let ranges = self.disputed.iter().filter(move |range| range.layer == layer);
+        ranges.flat_map(|range| range.first..range.first + range.count)
+    }
+
+    /// Replaces the disputed blocks of a layer.
+    pub(crate) fn set_disputed(&mut self, layer: LayerId, blocks: BTreeSet<u64>) {
+        let in_layer = |BlockRange { first, count }| DisputedRange { layer, first, count };
+        self.disputed.retain(|range| range.layer != layer);
+        self.disputed.extend(BlockRange::coalesce(blocks).into_iter().map(in_layer));
+        self.disputed.sort_by_key(|range| range.layer);
     }
 
     /// Returns the range that contains `block`.
@@ -226,7 +257,7 @@ impl Damage {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.ranges.is_empty() && self.unlisted_blocks == 0
+        self.ranges.is_empty() && self.unlisted_blocks == 0 && self.disputed.is_empty()
     }
 }
 
@@ -254,7 +285,11 @@ impl Integrity {
         for damage in self.damage.values_mut() {
             damage.truncate(room);
             room -= damage.ranges.len();
+            // The next scrub finds the others again.
+            damage.disputed.truncate(room);
+            room -= damage.disputed.len();
         }
+        self.damage.retain(|_, damage| !damage.is_empty());
     }
 
     pub(crate) fn forget_volume(&mut self, volume: VolumeId) {
@@ -276,6 +311,10 @@ impl Integrity {
                 && has_data(*volume)
                 && damage.ranges.iter().all(|range| range.first.checked_add(range.count).is_some())
                 && damage.ranges.is_sorted_by(|one, next| one.end() <= next.first)
+                && damage.disputed.iter().all(|range| {
+                    range.count <= DISPUTED_BLOCKS_MAX
+                        && range.first.checked_add(range.count).is_some()
+                })
         };
         self.scrubs.iter().all(|scrub| has_data(scrub.volume)) && self.damage.iter().all(is_sound)
     }
@@ -286,5 +325,6 @@ codec_struct!(DiskResult { scrub, disk, result, is_superseded });
 codec_struct!(Scrub { id, volume, requested_ms, newest_disk, is_complete, results });
 codec_struct!(BlockRange { first, count });
 codec_struct!(LostRange { first, count, scrub });
-codec_struct!(Damage { volume, ranges, unlisted_blocks, unlisted_scrub });
+codec_struct!(DisputedRange { layer, first, count });
+codec_struct!(Damage { volume, ranges, unlisted_blocks, unlisted_scrub, disputed since 6 });
 codec_struct!(Integrity { scrubs, disk_checks, damage });

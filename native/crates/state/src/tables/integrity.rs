@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use shoal_types::{BLOCK_BYTES, DiskId, VolumeId};
+use shoal_types::{BLOCK_BYTES, DiskId, LayerId, VolumeId};
 
 use crate::limits::{
-    DISK_CHECKS_MAX, LOST_RANGES_MAX, LOST_RANGES_PER_VOLUME_MAX, SCRUB_RESULTS_MAX, SCRUBS_MAX,
-    SCRUBS_PER_VOLUME_MAX,
+    DISK_CHECKS_MAX, DISPUTED_BLOCKS_MAX, LOST_RANGES_MAX, LOST_RANGES_PER_VOLUME_MAX,
+    SCRUB_RESULTS_MAX, SCRUBS_MAX, SCRUBS_PER_VOLUME_MAX,
 };
 use crate::{
     Applied, BACKGROUND_SCRUB, BlockRange, DISK_CHECK_ID_MIN, Damage, DiskResult, Disks, Fault,
@@ -98,6 +98,35 @@ impl Integrity {
         ranges: &[BlockRange],
     ) -> Outcome {
         self.change_damage(volumes, volume, ranges, |damage| damage.remove(ranges))
+    }
+
+    pub(crate) fn mark_disputed(
+        &mut self,
+        volumes: &Volumes,
+        volume: VolumeId,
+        layer: LayerId,
+        ranges: &[BlockRange],
+        is_disputed: bool,
+    ) -> Outcome {
+        let count = ranges.iter().fold(0, |sum: u64, range| sum.saturating_add(range.count));
+        if count > DISPUTED_BLOCKS_MAX {
+            return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Ranges });
+        }
+        let listed = self.damage.values().flat_map(|damage| &damage.disputed);
+        let room = DISPUTED_BLOCKS_MAX.saturating_sub(listed.map(|range| range.count).sum());
+        // A row or a snapshot may reach beyond the volume's end, so the ranges are not compared with that.
+        self.change_damage(volumes, volume, &[], |damage| {
+            let mut blocks: BTreeSet<u64> = damage.disputed_in(layer).collect();
+            let limit = blocks.len() + room as usize;
+            for block in ranges.iter().flat_map(|range| range.first..range.end()) {
+                if !is_disputed {
+                    blocks.remove(&block);
+                } else if blocks.len() < limit {
+                    blocks.insert(block);
+                }
+            }
+            damage.set_disputed(layer, blocks);
+        })
     }
 
     /// Validates `ranges`, runs `change` on the volume's record and enforces the limits. Clearing

@@ -51,6 +51,12 @@ pub fn every_command() -> Vec<Command> {
         vec![Command::BeginBranch { peer: PeerId(1), wall_ms: 3_000 }],
         vec![Command::SetDiskClass { disk: DiskId(4), class: DiskClass::Hdd }],
         vec![Command::RestoreVote { peer: PeerId(3) }],
+        vec![Command::MarkDisputed {
+            volume: VolumeId(5),
+            layer: LayerId(6),
+            ranges: BlockRange::coalesce([7, 8]),
+            is_disputed: true,
+        }],
         branch_commands(),
     ]
     .concat()
@@ -508,6 +514,16 @@ fn guard_of_a_transaction() {
     let (level, bytes) = encode_lowest(&[], &batch, u32::MAX);
     assert_eq!(level, 5);
     check("meta-batch-guarded.bin", &bytes);
+}
+
+#[test]
+fn disputed_blocks_at_level_6() {
+    let disputed = vec![DisputedRange { layer: LayerId(6), first: 7, count: 2 }];
+    let (volume, ranges) = (VolumeId(5), Vec::new());
+    let damage = Damage { volume, ranges, unlisted_blocks: 0, unlisted_scrub: 0, disputed };
+    let (level, bytes) = encode_lowest(&[], &damage, u32::MAX);
+    assert_eq!(level, 6);
+    check("meta-disputes-level-6.bin", &bytes);
 }
 
 #[test]

@@ -224,3 +224,27 @@ fn in_sync_members_watch_the_lost_blocks() {
     }
     assert_eq!(watched, 2 * 3);
 }
+
+#[test]
+fn a_dispute_reaches_the_members_of_its_pg_and_outlasts_a_scrub() {
+    let mut cluster = Cluster::new(3);
+    let layer = cluster.state.volumes()[&VOLUME].tree.top;
+    let mark = |cluster: &mut Cluster, layer, blocks: &[u64], is_disputed| {
+        let ranges = BlockRange::coalesce(blocks.iter().copied());
+        cluster.ok(Command::MarkDisputed { volume: VOLUME, layer, ranges, is_disputed });
+    };
+    mark(&mut cluster, layer, &[33, 34, 40], true);
+    let scrub = request(&mut cluster, VOLUME);
+    let disks: Vec<u64> = cluster.state.disks().keys().map(|disk| disk.0).collect();
+    report(&mut cluster, scrub, disks.clone());
+    let held: Vec<_> =
+        disks.iter().flat_map(|disk| local::disputes_on(&cluster.state, DiskId(*disk))).collect();
+    assert_eq!(held.len(), cluster.state.pg(held[0].pg).unwrap().members.len());
+    assert!(held.iter().all(|chunk| (chunk.block, chunk.mask) == (32, 0b1_0000_0110)));
+    mark(&mut cluster, shoal_types::LayerId(999), &[1], true);
+    for (_, command) in local::obsolete_disputes(&cluster.state) {
+        cluster.ok(command);
+    }
+    cluster.ok(local::dispute_report(&cluster.state, held[0], false).unwrap());
+    assert!(cluster.state.integrity().damage.is_empty());
+}

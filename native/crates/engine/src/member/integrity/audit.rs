@@ -13,10 +13,10 @@ use shoal_types::{
     Version, VolumeId, mutant,
 };
 
-use super::ParityCheck;
 use super::parity::Finding;
 use super::suspicions::{Suspicion, Suspicions};
 use super::vote::{Tally, Vote};
+use super::{Disputes, ParityCheck};
 use crate::common::{Key, Slab};
 use crate::member::blocks::{ChunkAt, Run, VersionedBlocks, is_valid_state};
 use crate::member::gather::Goal;
@@ -40,6 +40,7 @@ pub struct Audits {
     running: Slab<Audit>,
     parity_checks: usize,
     pub suspicions: Suspicions,
+    pub disputes: Disputes,
 }
 
 /// The comparison of one chunk with one other member.
@@ -57,12 +58,22 @@ struct Audit {
 
 #[derive(Clone, Debug)]
 enum Step {
-    OwnDigest,
-    OtherDigest { own: ChunkDigest },
+    /// For a disputed chunk, the audit only looks for an agreement, and ends with the digests.
+    OwnDigest {
+        is_disputed: bool,
+    },
+    OtherDigest {
+        own: ChunkDigest,
+        is_disputed: bool,
+    },
     OwnBlocks,
-    OtherBlocks { own: VersionedBlocks },
+    OtherBlocks {
+        own: VersionedBlocks,
+    },
     Voting(Vote),
-    Repairing { blocks: u32 },
+    Repairing {
+        blocks: u32,
+    },
 }
 
 /// Another member's request for the digest of a chunk.
@@ -118,7 +129,8 @@ impl Audits {
         if replica.shards().is_none() {
             let others = replica.others_in_sync().filter(|disk| outbox.is_connected(*disk));
             if let Some(other) = others.min_by_key(|disk| (*disk < replica.disk(), *disk)) {
-                self.begin(at, other, Step::OwnDigest, replicas, volumes, outbox);
+                let step = Step::OwnDigest { is_disputed: false };
+                self.begin(at, other, step, replicas, volumes, outbox);
             }
         } else if ParityCheck::is_due(at, replica) && replicas.fit(at.pg).is_ok() {
             self.parity_checks += 1;
@@ -134,10 +146,37 @@ impl Audits {
         {
             let replica = replicas.get(at.pg);
             if let Some(other) = other {
-                self.begin(at, other, Step::OwnDigest, replicas, volumes, outbox);
+                let step = Step::OwnDigest { is_disputed: false };
+                self.begin(at, other, step, replicas, volumes, outbox);
             } else if replica.is_in_sync() && replicas.fit(at.pg).is_ok() {
                 self.parity_checks += 1;
                 ParityCheck::start(at, Goal::Suspicion, replica, volumes, outbox);
+            }
+        }
+        self.retry_disputes(replicas, volumes, outbox);
+    }
+
+    /// Checks whether the members have come to agree on the disputed chunks (rule 63).
+    fn retry_disputes(&mut self, replicas: &Replicas, volumes: &Volumes, outbox: &mut Outbox) {
+        self.disputes.tick(replicas, volumes, outbox);
+        while self.has_capacity()
+            && let Some(at) = self.disputes.take_due()
+        {
+            let replica = replicas.get(at.pg);
+            if !replica.is_in_sync() || replicas.fit(at.pg).is_err() {
+                continue;
+            }
+            match &replica.current_view().shards {
+                None => replica.others_in_sync().for_each(|other| {
+                    let step = Step::OwnDigest { is_disputed: true };
+                    self.begin(at, other, step, replicas, volumes, outbox);
+                }),
+                // With one parity shard, every rebuilt shard fits, whether it is right or not.
+                Some(shards) if shards.layout.parity < 2 => {}
+                Some(_) => {
+                    self.parity_checks += 1;
+                    ParityCheck::start(at, Goal::Suspicion, replica, volumes, outbox);
+                }
             }
         }
     }
@@ -161,7 +200,9 @@ impl Audits {
         if may_start && let Some(volume) = volumes.owner(layer) {
             let watermark = replica.marks().get(volume).watermark;
             let op = match step {
-                Step::OwnDigest => StoreOp::Checksums { pg, layer, block, blocks: AUDIT_BLOCKS },
+                Step::OwnDigest { .. } => {
+                    StoreOp::Checksums { pg, layer, block, blocks: AUDIT_BLOCKS }
+                }
                 _ => StoreOp::ReadVersioned { pg, layer, block, blocks: AUDIT_BLOCKS },
             };
             let key = self.running.insert(Audit { at, volume, other, watermark, call: None, step });
@@ -204,9 +245,9 @@ impl Audits {
         assert!(audit.call.is_none(), "an audit takes one step at a time");
         let ChunkAt { pg, layer, block } = audit.at;
         let request = match (&audit.step, result) {
-            (Step::OwnDigest, Ok(StoreReply::Versioned(blocks))) => {
+            (&Step::OwnDigest { is_disputed }, Ok(StoreReply::Versioned(blocks))) => {
                 let digest = digest_of(&blocks);
-                audit.step = Step::OtherDigest { own: digest };
+                audit.step = Step::OtherDigest { own: digest, is_disputed };
                 Request::Digest { pg, layer, block, from: own, digest }
             }
             (Step::OwnBlocks, Ok(StoreReply::Versioned(blocks))) => {
@@ -237,11 +278,14 @@ impl Audits {
         audit.call = None;
         let ChunkAt { pg, layer, block } = audit.at;
         match (std::mem::replace(&mut audit.step, Step::OwnBlocks), reply) {
-            (Step::OtherDigest { own }, Reply::Digest(other)) if own.content == other.content => {
+            (Step::OtherDigest { own, .. }, Reply::Digest(other))
+                if own.content == other.content =>
+            {
+                self.disputes.on_agreement(audit.at, audit.other, replicas.get(pg));
                 self.suspicions.settle(audit.suspicion());
                 self.running.remove(key);
             }
-            (Step::OtherDigest { own }, Reply::Digest(other))
+            (Step::OtherDigest { own, is_disputed: false }, Reply::Digest(other))
                 if own.newest.max(other.newest) <= audit.watermark =>
             {
                 self.suspicions.add(audit.suspicion());
@@ -289,7 +333,10 @@ impl Audits {
                     audit.step = Step::Voting(vote);
                     audit.ask(key, voter, read_of(audit.at), outbox);
                 }
-                None => self.report(key, vote.blocks(), AuditOutcome::Unresolved, outbox),
+                None => {
+                    self.disputes.open(audit.at, vote.mask(), outbox);
+                    self.report(key, vote.mask().count_ones(), AuditOutcome::Unresolved, outbox);
+                }
             },
         }
         None
@@ -356,7 +403,7 @@ impl Audits {
         // The shards of a layer that was deleted meanwhile read as absent.
         volumes.owner(layer)?;
         let suspicion = Suspicion { at: ChunkAt { pg, layer, block }, other: None };
-        match check.finish(result, replicas.get(pg), outbox) {
+        match check.finish(result, replicas.get(pg), &mut self.disputes, outbox) {
             Finding::Inconclusive => {}
             Finding::Suspected => self.suspicions.add(suspicion),
             Finding::NoneOutdated => self.suspicions.settle(suspicion),

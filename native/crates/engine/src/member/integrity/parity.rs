@@ -9,7 +9,7 @@ use shoal_types::erasure::{AREA_BLOCKS, ShardRow};
 use shoal_types::message::{ChunkDigest, CopyBlock};
 use shoal_types::{BlockState, DiskId, Request, StoreOp, StoreReply, Version, mutant};
 
-use super::AUDIT_BLOCKS;
+use super::{AUDIT_BLOCKS, Disputes};
 use crate::member::blocks::{ChunkAt, Run};
 use crate::member::gather::{Gather, Goal};
 use crate::member::job::{CallPurpose, Job, StoreResult};
@@ -78,6 +78,7 @@ impl ParityCheck {
         self,
         result: StoreResult,
         replica: &Replica,
+        disputes: &mut Disputes,
         outbox: &mut Outbox,
     ) -> Finding {
         let Self { mut gather, overlay } = self;
@@ -108,10 +109,18 @@ impl ParityCheck {
         let is_whole = |row: u64| is_at_rest(&row) && has_all_shards(&gather, row, replica);
         let Some(&row) = differing.first() else {
             let is_proof = !is_scrub && (block..block + u64::from(blocks)).all(is_whole);
-            return if is_proof { Finding::NoneOutdated } else { Finding::Inconclusive };
+            if !is_proof {
+                return Finding::Inconclusive;
+            }
+            disputes.on_consistent(ChunkAt { pg, layer, block });
+            return Finding::NoneOutdated;
         };
         let own = replica.disk();
         let odd = odd_member(&gather, row, replica);
+        if is_scrub && odd.is_none() {
+            let mask = differing.iter().fold(0, |mask, row| mask | 1 << (row - block));
+            disputes.open(ChunkAt { pg, layer, block }, mask, outbox);
+        }
         if is_scrub {
             let other = odd.unwrap_or(own);
             let blocks = differing.len() as u32;

@@ -13,7 +13,7 @@ use crate::member::state::{Replicas, Volumes};
 /// The number of suspicions that a member keeps. One is enough to have a replica resynced completely.
 const SUSPICIONS_MAX: usize = 256;
 /// The number of the member's timer ticks between two checks of a chunk, from a second to ten minutes.
-const TICKS: Backoff = Backoff { first: 4, max: 2_400 };
+pub(super) const TICKS: Backoff = Backoff { first: 4, max: 2_400 };
 
 /// A chunk that some replica may lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -83,9 +83,9 @@ impl Vote {
         }
     }
 
-    /// Returns the number of disputed blocks.
-    pub fn blocks(&self) -> u32 {
-        self.disputed.len() as u32
+    /// Returns the disputed blocks, as one bit for each block of the chunk.
+    pub fn mask(&self) -> u32 {
+        self.disputed.iter().fold(0, |mask, (item, _)| mask | 1 << (item.block - self.first))
     }
 
     /// Returns the other member's version of the disputed blocks.

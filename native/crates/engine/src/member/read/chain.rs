@@ -17,6 +17,7 @@ use crate::common::{Key, Slab};
 use crate::cover::cover;
 use crate::member::ReplyTo;
 use crate::member::blocks::{Run, is_valid_range};
+use crate::member::integrity::Disputes;
 use crate::member::job::{Job, RequestStep, StoreResult};
 use crate::member::outbox::Outbox;
 use crate::member::state::shards::Overlay;
@@ -104,22 +105,18 @@ impl ChainReads {
         Ok(())
     }
 
-    /// Continues a query once the store has found the layer of each block. It answers a block
+    /// Continues a query once the layer of each block is known. It answers a block
     /// status query, or reads the data from those layers.
     pub fn on_resolved(
         &mut self,
         to: ReplyTo,
-        mut lookup: Box<ChainLookup>,
+        lookup: ChainLookup,
         mut found: Resolution,
         replicas: &Replicas,
         volumes: &Volumes,
         outbox: &mut Outbox,
     ) -> Result<(), Refusal> {
-        if let Some(op) = lookup.apply_pending(&mut found) {
-            outbox.submit_for(to, RequestStep::Chain(lookup), op);
-            return Ok(());
-        }
-        let ChainLookup { request, overlay, .. } = *lookup;
+        let ChainLookup { request, overlay, .. } = lookup;
         let ChainQuery::Read { block: first_block, .. } = request.query else {
             check(&request, replicas, volumes)?;
             let blocks = found.into_iter().map(|(_, presence)| presence).collect();
@@ -213,6 +210,31 @@ impl ChainRead {
 }
 
 impl ChainLookup {
+    /// Refuses a query about a disputed block, unless a higher layer covers that (rule 63). This
+    /// replica may lack the block, so that `found` names a lower layer.
+    pub fn check_undisputed(
+        &self,
+        found: &Resolution,
+        disputes: &Disputes,
+        replicas: &Replicas,
+    ) -> Result<(), Refusal> {
+        mutant!(DisputeIgnoredInChain => return Ok(()));
+        let ChainRequest { pg, pg_epoch, layers, query, .. } = &self.request;
+        let (ChainQuery::Read { block: first, .. } | ChainQuery::Allocation { block: first, .. }) =
+            *query
+        else {
+            unreachable!("only these queries resolve blocks")
+        };
+        let is_withheld = |(block, &(holder, presence)): (u64, &(LayerId, Presence))| {
+            let disputed = disputes.highest_layer(block, |layer| layers.contains(layer));
+            disputed.is_some_and(|layer| presence == Presence::Absent || holder <= layer)
+        };
+        if !disputes.is_empty() && (first..).zip(found).any(is_withheld) {
+            return Err(replicas.get(*pg).corrupt_read_refusal(*pg_epoch));
+        }
+        Ok(())
+    }
+
     /// Builds the reply to a query for extents from a page of chunks.
     pub fn list_extents(
         &self,
@@ -238,7 +260,7 @@ impl ChainLookup {
     /// Corrects the store's answer about which layer holds each row, using the uncommitted
     /// erasure-coded writes. If those free some rows, it keeps the result and returns the operation
     /// that looks the range up again, below the freed layer.
-    fn apply_pending(&mut self, found: &mut Resolution) -> Option<StoreOp> {
+    pub fn apply_pending(&mut self, found: &mut Resolution) -> Option<StoreOp> {
         let ChainRequest { volume, pg, .. } = self.request;
         let (ChainQuery::Read { block, blocks } | ChainQuery::Allocation { block, blocks }) =
             self.request.query

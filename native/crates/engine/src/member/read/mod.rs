@@ -18,6 +18,7 @@ pub use chain::{ChainLookup, ChainReads, ChainRun};
 pub use shards::ShardRead;
 
 use super::blocks::{Cursor, Run, VersionedBlocks, is_valid_range};
+use super::integrity::Disputes;
 use super::job::RequestStep;
 use super::outbox::Outbox;
 use super::state::shards::Overlay;
@@ -46,6 +47,24 @@ impl ReadAccess {
         replica.check_in_sync(self.pg_epoch)?;
         volumes.check_layer(self.volume, self.layer)?;
         Ok(replica)
+    }
+
+    /// Refuses a read that includes a disputed block, as if that were corrupt (rule 63).
+    pub fn check_undisputed(
+        &self,
+        first: u64,
+        blocks: u32,
+        disputes: &Disputes,
+        replicas: &Replicas,
+        volumes: &Volumes,
+    ) -> Result<(), Refusal> {
+        if disputes.is_empty() || !is_valid_range(first, blocks) {
+            return Ok(());
+        }
+        if (first..first + u64::from(blocks)).any(|block| disputes.withholds(self.layer, block)) {
+            return Err(self.check(replicas, volumes)?.corrupt_read_refusal(self.pg_epoch));
+        }
+        Ok(())
     }
 }
 

@@ -60,7 +60,8 @@ impl Departure {
             && last >= start
         {
             self.written.remove(&first);
-            (start, end) = (start.min(first), end.max(last));
+            start = start.min(first);
+            end = end.max(last);
         }
         self.written.insert(start, end);
     }

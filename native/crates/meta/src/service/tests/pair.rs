@@ -146,6 +146,7 @@ fn vouching_does_not_override_the_storage() {
     let leads = || {
         let mut cluster = TestCluster::pair(14, storage(), 1);
         cluster.restore_to_time_alone();
+        cluster.tie_breaker.claims_lost = vec![1, 2];
         cluster.start(1);
         cluster.run_ms(5_000);
         assert!(cluster.vouch(1));

@@ -2,6 +2,7 @@
 //! stores do the reading and repairing. [`Integrity`] schedules that work and records the results
 //! in the cluster state, with events for the operator.
 
+mod disputes;
 mod lost_blocks;
 mod reports;
 mod scrubs;
@@ -11,13 +12,14 @@ use std::rc::Rc;
 
 use shoal_control::reply::StoreStatus;
 use shoal_control::{ControlError, Empty, Responder, params, reply};
-use shoal_engine::member::AuditOutcome;
+use shoal_engine::member::{AuditOutcome, DisputedChunk};
 use shoal_meta::hex::ProposalId;
 use shoal_meta::local;
 use shoal_meta::state::{self, Applied, BACKGROUND_SCRUB, Command, Severity};
 use shoal_store::BadBlock;
 use shoal_types::{DiskId, LayerId, PgId};
 
+use disputes::Disputes;
 use lost_blocks::LostBlocks;
 use reports::Reports;
 use scrubs::Scrubs;
@@ -46,6 +48,7 @@ pub struct Integrity {
     context: Rc<Context>,
     scrubs: Scrubs,
     lost: LostBlocks,
+    disputes: Disputes,
     reports: Reports,
     corrupt: CorruptBlocks,
     /// The failing disks whose drain has to be proposed again.
@@ -59,6 +62,7 @@ impl StoreObserver for Integrity {
     fn on_store_opened(&mut self, disk: DiskId) {
         self.scrubs.on_store_opened(disk);
         self.lost.on_store_opened(disk);
+        self.disputes.on_store_opened(disk);
     }
 
     /// Ends the disk's checks without a result. A caller that waits for one requests another check.
@@ -76,6 +80,7 @@ impl Integrity {
         Self {
             scrubs: Scrubs::new(context.clone()),
             lost: LostBlocks::new(context.clone()),
+            disputes: Disputes::new(context.clone()),
             reports: Reports::new(context.clone()),
             corrupt: CorruptBlocks::default(),
             undrained: BTreeSet::new(),
@@ -102,9 +107,10 @@ impl Integrity {
         }
     }
 
-    /// Sends the stores the lost blocks and the requested scrubs from the cluster state.
+    /// Sends the stores the lost and the disputed blocks and the requested scrubs from the cluster state.
     pub fn reconcile(&mut self, stores: &Stores) {
         self.lost.reconcile(stores);
+        self.disputes.reconcile(stores, &mut self.reports);
         self.scrubs.follow_controls(stores);
         self.scrubs.start_requested(stores);
     }
@@ -236,13 +242,18 @@ impl Integrity {
             AuditOutcome::Rebuilding => outdated(other),
             AuditOutcome::Unresolved => {
                 let message = format!(
-                    "{disk} and {other} hold different data, which a scrub could not repair; one of them has lost writes and must be replaced"
+                    "{disk} and {other} hold different data, and nothing shows which of them has lost writes; reads of those blocks fail"
                 );
                 (Severity::Error, "replicas_differ", message, disk)
             }
         };
         self.reports.add_event(severity, code, message, format!("disk {}", subject.0));
         self.reports.flush();
+    }
+
+    /// Handles a store's report that a dispute has begun or ended.
+    pub fn on_dispute(&mut self, chunk: DisputedChunk, is_open: bool) {
+        self.disputes.report(chunk, is_open, &mut self.reports);
     }
 
     /// Handles a store's report on the repairs that client reads or its own retries have started.

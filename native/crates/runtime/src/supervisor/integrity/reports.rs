@@ -28,7 +28,7 @@ impl Reports {
         self.queue.push(self.context.publish_event(severity, code, message, subject), None);
     }
 
-    /// Queues a command that records or clears lost blocks.
+    /// Queues a command that records or clears lost or disputed blocks.
     pub fn add_command(&mut self, command: Command) {
         self.queue.push(command, None);
     }

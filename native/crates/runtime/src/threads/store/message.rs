@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
 use bytes::Bytes;
-use shoal_engine::member::{AuditOutcome, JoinFailure, ResyncNeeded, VolumeChains};
+use shoal_engine::member::{AuditOutcome, DisputedChunk, JoinFailure, ResyncNeeded, VolumeChains};
 use shoal_meta::local::{CompressedVolumes, SavedState};
 use shoal_meta::state::DiskClass;
 use shoal_store::{
@@ -65,6 +65,8 @@ pub enum StoreMessage {
     CancelScrub(u64),
     /// Replaces the set of lost blocks for which this store holds a current replica.
     WatchLost(BTreeSet<BadBlock>),
+    /// Replaces the disputed chunks of this store's PGs.
+    Disputes(Vec<DisputedChunk>),
     /// Saves the cluster state on the disk.
     SaveMap(StateToSave),
     /// Deletes a layer's data. [`StoreNotice::LayerDeleted`] follows.
@@ -179,6 +181,8 @@ pub enum StoreNotice {
     ReplicasDiffer { other: DiskId, outcome: AuditOutcome },
     /// A lost block was written, discarded or repaired.
     Readable(BadBlock),
+    /// A dispute about some blocks has begun or ended.
+    Dispute { chunk: DisputedChunk, is_open: bool },
     /// A scrub and all of its repairs have finished.
     ScrubDone(ScrubResult),
     /// The position of the background scrub, to persist for the next start. `None`: a full scrub

@@ -69,7 +69,7 @@ pub(crate) use scrubs::{ScrubRequest, ScrubResult, ScrubTiming, scrub_interval_m
 pub(crate) use stack_counts::StackQuery;
 
 use crate::disk::DiskFile;
-use crate::net::{ConnEvent, LendingConns, Links, LocalReply, LocalRequest};
+use crate::net::{ConnEvent, LendingConns, Links, LocalReply, LocalRequest, ReplyPort};
 use crate::os::clock;
 use crate::ring::Tag;
 use crate::ring::{BusyPoll, Completion, Mailbox, Reactor};
@@ -295,10 +295,7 @@ impl StoreThread {
 
     fn on_message(&mut self, message: StoreMessage) {
         match message {
-            StoreMessage::Request { port, local: LocalRequest { owner, request_id, request } } => {
-                let to = self.routes.insert(Route::Local { port, owner, request_id });
-                self.on_request(to, request);
-            }
+            StoreMessage::Request { port, local } => self.on_local_request(port, local),
             StoreMessage::Accepted(established) => {
                 self.network.adopt(*established, &mut self.reactor);
             }
@@ -327,6 +324,7 @@ impl StoreThread {
             StoreMessage::TimeScrubs(timing) => self.scrubs.set_timing(timing),
             StoreMessage::CancelScrub(id) => self.cancel_scrub(id),
             StoreMessage::WatchLost(blocks) => self.lost.watch(blocks),
+            StoreMessage::Disputes(all) => self.member_events.push(MemberEvent::Disputes(all)),
             StoreMessage::SaveMap(state) => self.save_state(state),
             StoreMessage::Chains(chains) => self.member_events.push(MemberEvent::Chains(chains)),
             StoreMessage::DeleteLayer(volume, layer) => {
@@ -362,6 +360,12 @@ impl StoreThread {
             }
             StoreMessage::Stop(answer) => self.stop(answer),
         }
+    }
+
+    fn on_local_request(&mut self, port: ReplyPort, local: LocalRequest) {
+        let LocalRequest { owner, request_id, request } = local;
+        let to = self.routes.insert(Route::Local { port, owner, request_id });
+        self.on_request(to, request);
     }
 
     fn on_views(&mut self, views: Vec<PgView>) {
@@ -558,6 +562,9 @@ impl StoreThread {
             MemberOutput::ChunkDiffered { other, blocks, outcome, .. } => {
                 let notice = self.scrubs.chunk_differed(other, blocks, outcome, self.now_us);
                 notice.into_iter().for_each(|notice| self.notify(notice));
+            }
+            MemberOutput::Dispute { chunk, is_open } => {
+                self.notify(StoreNotice::Dispute { chunk, is_open })
             }
             MemberOutput::LayerDeleted { layer } => {
                 self.notify(StoreNotice::LayerDeleted { layer })

@@ -167,7 +167,8 @@ pub fn integrity(draw: &mut Draw<'_>) -> Command {
     let ranges = BlockRange::coalesce(draw.some(30, 0..12));
     let scrub = draw.any(&draw.state.integrity().scrubs).map_or(BACKGROUND_SCRUB, |one| one.id);
     let result = ScrubResult { blocks: 9, bad: 1, repaired: 1, lost: draw.below(2), postponed: draw.below(2), metadata: 0 };
-    match draw.below(9) {
+    match draw.below(10) {
+        9 => Command::MarkDisputed { volume, layer: shoal_types::LayerId(draw.below(4)), ranges, is_disputed: draw.percent(60) },
         0 | 1 => Command::RequestScrub { volume },
         2 => Command::RecordLostBlocks { volume, ranges, unlisted_blocks: draw.below(2) },
         3 => Command::ClearLostBlocks { volume, ranges },
