@@ -1,7 +1,7 @@
 // Implements `shoal service allow`, which prepares this machine for a service. It runs in the command and as
 // root, because the daemon must never extend its own allow list (docs/internals/failover.md, rule W5).
 import { existsSync } from 'node:fs'
-import { chmod, chown, mkdir, readdir, readFile, realpath, rename, stat } from 'node:fs/promises'
+import { chmod, chown, mkdir, readdir, readFile, realpath, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { ShoalError } from '../../../common/errors.ts'
 import { replaceFile } from '../../../common/os/replace-file.ts'
@@ -73,7 +73,8 @@ async function hasFiles(dir: string): Promise<boolean> {
  */
 export async function allow({ units, dirs, filled }: AllowPlan): Promise<void> {
   await run('systemctl', ['stop', '--', ...units])
-  for (const dir of filled) await rename(dir, localCopyOf(dir))
+  // An overlay file system cannot rename a directory of its lower layer, and mv then copies it.
+  for (const dir of filled) await run('mv', ['--no-target-directory', '--', dir, localCopyOf(dir)])
   for (const dir of dirs.filter(one => !existsSync(one))) {
     await mkdir(dir, { recursive: true })
     // A service gives a new file system the owner and the mode of its mount point.
