@@ -70,10 +70,10 @@ export const recordedSeeds: Record<Mutant, Recorded> = {
   ImageDeleted: row(9, 'clones', 4, 'image-deleted'),
   ImageUnequal: row(5, 'clones', 4, 'backup-differs'),
   ImageLocksEnd: row(6, 'clones', 6, 'backup-unlocked'),
-  CloneLosesSnapshots: row(1, 'branches', 4, 'clone-retention'),
-  ClonesNeverExpire: row(1, 'branches', 2, 'expiry-owed'),
+  CloneLosesSnapshots: row(1, 'branches', 8, 'clone-retention'),
+  ClonesNeverExpire: row(2, 'branches', 2, 'expiry-owed'),
   ResetRepeats: row(1, 'branches', 2, 'reset-unasked'),
-  ResetIgnoresGrant: row(1, 'branches', 4, 'tenant-escapes'),
+  ResetIgnoresGrant: row(1, 'branches', 8, 'tenant-escapes'),
   ResetLeavesServiceStopped: row(1, 'branches', 1, 'service-owed'),
 }
 

@@ -116,6 +116,13 @@ const cases: Record<string, Case> = {
   },
 }
 
+/** The flags that do not go with the other words of their case, and so must fail in another way. */
+const unfitFlags: Record<string, string[]> = {
+  'volume:import': ['size', 'url-stdin', 'from', 'changes'],
+  'volume:create': ['copy-from', 'mkfs'],
+  'volume:clone': ['at'],
+}
+
 /** The commands that need a real server, bucket or peer. The compiler checks their rules. */
 const withoutCase = [
   'alert:target:add',
@@ -189,8 +196,7 @@ test('a creation can be repeated, and fails if any flag asks for another object'
       if (isSteering || flag.helpGroup === 'GLOBAL') continue
       const line = `${lineOf(creation, flag.name)} ${otherWords(flag)}`
       const outcome = await run(id, line, 'another-secret')
-      // These do not go with the other words of the line.
-      const isUnfit = id === 'volume:import' && /^(size|url-stdin|from|changes)$/.test(flag.name)
+      const isUnfit = unfitFlags[id]?.includes(flag.name)
       if (isUnfit ? outcome === 'ok' : !outcome.includes('differs from the request'))
         accepted.push(`${id} ${line}: ${outcome}`)
     }
