@@ -183,8 +183,8 @@ export class ClusterPort {
    * Changes the cluster state in a transaction, and resolves after this peer has applied it.
    *
    * `decide` reads the state and returns the writes, or the writes with a reply. If something that it
-   * has read changes before the commit, it runs again. Writes that depend on nothing that the state
-   * machine does not check, such as an event, are passed without a function.
+   * has read changes before the commit, it runs again. A check that is made outside of `decide` may be
+   * outdated at the commit.
    *
    * The writes pass the admission, and the space that they make thick volumes need is reserved first.
    *
@@ -192,12 +192,11 @@ export class ClusterPort {
    * @throws Whatever `decide` or the admission throws; ShoalError if the cluster rejects the writes (see
    *   `rejectionError`) or cannot commit them; `no_space` if a reservation does not fit.
    */
-  change<R extends Writes | Decision<unknown>>(decide: Decide<R>): Promise<ResultOf<R>>
-  change(command: Command): Promise<Applied>
-  change(writes: Writes): Promise<Applied | null>
-  change(decide: Writes | Decide<Writes | Decision<unknown>>): Promise<unknown> {
-    const transaction = (writes = decide) => runTransaction(this.#ledger, writes)
-    return withReservations({ cluster: this, clock: this.#clock, transaction })
+  change<R extends Writes | Decision<unknown>>(decide: Decide<R>): Promise<ResultOf<R>> {
+    const transaction = (other?: Decide<Writes | Decision<unknown>>) =>
+      runTransaction(this.#ledger, other ?? decide)
+    const result = withReservations({ cluster: this, clock: this.#clock, transaction })
+    return result as Promise<ResultOf<R>>
   }
 
   /**

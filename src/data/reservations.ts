@@ -38,7 +38,7 @@ interface Reserving {
   cluster: ClusterPort
   clock: Clock
   /** Runs the transaction that may need space, or another one that reserves none. */
-  transaction: (other?: Writes | Decide<Decision<unknown>>) => Promise<unknown>
+  transaction: (other?: Decide<Writes | Decision<unknown>>) => Promise<unknown>
 }
 
 /**
@@ -65,7 +65,7 @@ export async function withReservations(init: Reserving): Promise<unknown> {
     // If the release fails too, the reservations expire by themselves.
     const release = { type: 'plan_reservation', need: null, is_confirmed: false } as const
     for (const volume of plans.keys())
-      await asPreparation(() => init.transaction({ ...release, volume })).catch(() => null)
+      await asPreparation(() => init.transaction(() => ({ ...release, volume }))).catch(() => null)
     throw thrown
   }
 }
@@ -99,7 +99,7 @@ async function reserve({ cluster, clock, transaction }: Reserving, { volume, nee
     const silent = members.find(disk => (disks[disk]?.reservations_index ?? 0) < index)
     if (silent === undefined) {
       for (const disk of members) refuseOvercommitted(name, disk, disks[disk]!, need.replaces_top)
-      return void (await transaction({ ...plan, is_confirmed: true }))
+      return void (await transaction(() => ({ ...plan, is_confirmed: true })))
     }
     if (clock.monotonicMs() > deadlineMs) throw silentDisk(name, silent)
     await new Promise<void>(resolve => clock.after(pollMs, resolve))

@@ -150,7 +150,7 @@ async function stateOf(attempt: Attempt): Promise<ClusterState> {
  */
 export async function runTransaction(
   ledger: Ledger,
-  decide: Writes | Decide<Writes | Decision<unknown>>,
+  decide: Decide<Writes | Decision<unknown>>,
 ): Promise<unknown> {
   invariant(!transactionState(ledger), 'a transaction changes nothing but by its writes')
   let rejected: { commands: Command[]; error: unknown } | undefined
@@ -214,10 +214,10 @@ async function resultOf(
   return reply({ before, state, applied, index })
 }
 
-async function planOf(attempt: Attempt, decide: Writes | Decide<Writes | Decision<unknown>>) {
+async function planOf(attempt: Attempt, decide: Decide<Writes | Decision<unknown>>) {
   try {
     for (const { check } of pendingConditions(attempt.ledger)) await check(await stateOf(attempt))
-    const decided = typeof decide === 'function' ? await decide(await stateOf(attempt)) : decide
+    const decided = await decide(await stateOf(attempt))
     const { writes, reply } = 'reply' in decided ? decided : { writes: decided, reply: undefined }
     const all = [writes].flat()
     const { read } = attempt

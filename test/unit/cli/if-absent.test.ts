@@ -51,7 +51,7 @@ async function addMirror(): Promise<void> {
     ca: '',
     sealed: '',
   }
-  await fixture.cluster.change({ type: 'set_remote', remote })
+  await fixture.cluster.change(() => ({ type: 'set_remote', remote }))
   await fixture.cluster.change(state => [
     recordRemotePolicy(state, [id], null),
     {

@@ -42,7 +42,7 @@ before(test, async () => {
   ] as const) {
     const { id: volume } = await fixture.api.call('volume.show', { params: { name } })
     const endpoint = { type, path: `/run/nbd.d/${name}.sock` }
-    await fixture.cluster.change([
+    await fixture.cluster.change(() => [
       { type: 'attach', volume, peer: 2, ...attachment },
       { type: 'create_export', volume, peer: 2, endpoint, owner },
     ])
@@ -123,7 +123,7 @@ test('a rebuild creates none of them with its access, and names each', async () 
 test("a rebuilt project lacks its target, which is still known as a customer's", async () => {
   const place = { type: 'directory', path: '/late' } as const
   const target = { name: 'late-own', place, is_encrypted: false, sealed: '' }
-  await fixture.cluster.change({ type: 'set_backup_target', target })
+  await fixture.cluster.change(() => ({ type: 'set_backup_target', target }))
   const document = JSON.stringify({ project: [{ name: 'late', targets: [target.name] }] })
   const rebuild = new Rebuild(fixture.api, document, { isDryRun: false, takesOver: true })
   await rebuild.beforeVolumes()
