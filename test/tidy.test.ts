@@ -25,6 +25,7 @@ import { countRustFields, countRustMethods, countTypescriptMethods } from './tid
 import { productModules, RustNames } from './tidy/rust-modules.ts'
 import { measureFunctions, root, sourceFiles } from './tidy/sources.ts'
 import { invalidCommands } from './tidy/suggested-commands.ts'
+import { synchronousCallFaults } from './tidy/synchronous-calls.ts'
 import { repeatedSchemas } from './tidy/views.ts'
 
 const fileLinesMax = 800
@@ -69,6 +70,27 @@ tidy('a forbidden import is detected', () => {
   assert.match(forbidden(wrong) ?? '', 'placement may import common')
   assert.match(forbidden({ from: 'src/new/x.ts', to: 'src/data/state.ts' }) ?? '', 'not listed')
   assert.is(forbidden({ from: 'src/cli/main.ts', to: 'src/common/errors.ts' }), undefined)
+})
+
+tidy("no synchronous file call runs on the daemon's main thread", () => {
+  none(synchronousCallFaults(product))
+})
+
+tidy('a synchronous call is detected in any module that the daemon loads', () => {
+  const from = (path: string) => `from '${path}'`
+  const faultsWith = (line: string, kind = '') =>
+    synchronousCallFaults(
+      filesOf({
+        'src/daemon/main.ts': [`import ${kind}{ A } ${from('../a.ts')}`],
+        'src/a.ts': [`import { b } ${from('./b.ts')}`],
+        'src/b.ts': [line],
+      }),
+    ).length
+  assert.is(faultsWith("import { constants, rmSync } from 'node:fs'"), 1)
+  assert.is(faultsWith("import * as fs from 'node:fs'"), 1)
+  assert.is(faultsWith(`import { readTextFile } ${from('./input.ts')}`), 1)
+  assert.is(faultsWith("import { constants } from 'node:fs'"), 0)
+  assert.is(faultsWith("import { rmSync } from 'node:fs'", 'type '), 0)
 })
 
 tidy('folders form no import circle', () => {

@@ -5,7 +5,7 @@ import type { ClientRequest, IncomingMessage, RequestOptions } from 'node:http'
 import type { TLSSocket } from 'node:tls'
 import { systemClock } from '../common/clock.ts'
 import { repeatAdvised, ShoalError } from '../common/errors.ts'
-import { startDaemonCommand } from '../common/os/start-daemon.ts'
+import { deletedSocketAdvice, startDaemonCommand } from '../common/os/start-daemon.ts'
 
 /** The remote API of a peer. */
 export interface RemoteServer {
@@ -149,6 +149,12 @@ export function connectionError(server: Server, error: NodeJS.ErrnoException): S
       next: 'run the command as root, or as a member of the group shoal',
     })
   }
+  const next = error.code === 'ENOENT' ? deletedSocketAdvice(server) : null
+  if (next !== null)
+    return new ShoalError('unreachable', 'cannot connect to the daemon', {
+      why: `${server} was deleted`,
+      next,
+    })
   const why =
     error.code === 'ENOENT' || error.code === 'ECONNREFUSED'
       ? `nothing is listening on ${server}`

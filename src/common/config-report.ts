@@ -1,7 +1,13 @@
 // Remembers the settings with which the daemon has started, and where each came from, for `shoal config
 // show`. It reads the files again on request, to find the changes that await a restart.
 import { isDeepStrictEqual } from 'node:util'
-import { type ConfigSources, loadConfig, readSettings, type Setting } from './config.ts'
+import {
+  type ConfigSources,
+  loadConfig,
+  readSettings,
+  type Setting,
+  withFilesRead,
+} from './config.ts'
 import { toShoalError } from './errors.ts'
 
 /** The settings in force. Values have the form that they have in the file. */
@@ -26,10 +32,11 @@ export class ConfigReport {
   }
 
   /** Returns the settings in force. A setting has `next_start` if a restart would change it. */
-  show(): ConfigView {
+  async show(): Promise<ConfigView> {
     try {
-      loadConfig(this.#sources)
-      const now = readSettings(this.#sources)
+      const sources = await withFilesRead(this.#sources)
+      loadConfig(sources)
+      const now = readSettings(sources)
       const settings = this.#inForce.map((one, index) => {
         const { value } = now[index]!
         return isDeepStrictEqual(value, one.value) ? one : { ...one, next_start: value }

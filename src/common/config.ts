@@ -7,7 +7,7 @@ import { type ConfigKey, type ConfigKeyName, configKeys } from './config-keys.ts
 import { parseDuration } from './duration.ts'
 import { ShoalError } from './errors.ts'
 import { isWildcard, parseHostPort } from './host-port.ts'
-import { readTextFile } from './os/bounded-input.ts'
+import { loadTextFile, readTextFile } from './os/bounded-input.ts'
 import { defaultDir, peerPaths, systemConfig } from './paths.ts'
 import { type Grant, parseGrant } from './sign-in.ts'
 import { nearest } from './text/nearest.ts'
@@ -63,6 +63,8 @@ export interface ConfigSources {
   defaults?: ConfigOverrides
   env?: NodeJS.ProcessEnv
   flags?: ConfigOverrides
+  /** Returns the text of a file, in place of a synchronous read. */
+  readFile?: (path: string) => string
 }
 
 /**
@@ -80,6 +82,20 @@ export function loadConfig(sources: ConfigSources): Config {
     }
   }
   return Object.freeze(values) as Config
+}
+
+/** Returns the sources with their files read, so that a running daemon can load them without blocking. */
+export async function withFilesRead(sources: ConfigSources): Promise<ConfigSources> {
+  const results = new Map<string, string | Error>()
+  for (const path of [sources.file, sources.systemFile])
+    if (path !== undefined)
+      results.set(path, await loadTextFile(path, 'small').catch(error => error))
+  const readFile = (path: string) => {
+    const result = results.get(path)
+    if (typeof result !== 'string') throw result
+    return result
+  }
+  return { ...sources, readFile }
 }
 
 /** A setting in the form that it has in the file. `source` is `default`, a path or a description. */
@@ -104,8 +120,11 @@ export function readSettings(sources: ConfigSources): Setting[] {
 function readLayers(sources: ConfigSources): [origin: string, Record<string, unknown>][] {
   return [
     [defaultsOrigin, sources.defaults ?? {}],
-    [sources.file ?? 'shoal.toml', readFileLayer(sources.file, sources.isFileRequired ?? false)],
-    [sources.systemFile ?? 'shoal.toml', readFileLayer(sources.systemFile, false)],
+    [
+      sources.file ?? 'shoal.toml',
+      readFileLayer(sources, sources.file, sources.isFileRequired ?? false),
+    ],
+    [sources.systemFile ?? 'shoal.toml', readFileLayer(sources, sources.systemFile, false)],
     ['the environment', readEnvLayer(sources.env ?? {})],
     ['the command line', sources.flags ?? {}],
   ]
@@ -147,11 +166,15 @@ function parseJson(text: string): unknown {
   }
 }
 
-function readFileLayer(path: string | undefined, isRequired: boolean): Record<string, unknown> {
+function readFileLayer(
+  { readFile }: ConfigSources,
+  path: string | undefined,
+  isRequired: boolean,
+): Record<string, unknown> {
   if (path === undefined) return {}
   let document: Record<string, unknown>
   try {
-    document = parse(readTextFile(path, 'small'))
+    document = parse(readFile?.(path) ?? readTextFile(path, 'small'))
   } catch (thrown) {
     if (isMissing(thrown) && !isRequired) return {}
     const where = thrown instanceof TomlError ? `${path}:${thrown.line}:${thrown.column}` : path

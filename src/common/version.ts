@@ -1,5 +1,7 @@
 // The location and version of the installed program.
+
 import { readFileSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 
 /**
@@ -8,8 +10,16 @@ import { join } from 'node:path'
  */
 export const packageRoot = join(import.meta.dirname, '../..')
 
-/** Reads the program's version from package.json. */
+const manifestPath = join(packageRoot, 'package.json')
+let versionAtStart: string | undefined
+
+/** Returns the program's version. Only the first call reads package.json. */
 export function programVersion(): string {
-  const manifest = JSON.parse(readFileSync(join(packageRoot, 'package.json'), 'utf8'))
-  return (manifest as { version: string }).version
+  versionAtStart ??= JSON.parse(readFileSync(manifestPath, 'utf8')).version as string
+  return versionAtStart
+}
+
+/** Reads the version that is installed now, which an upgrade changes beneath a running daemon. */
+export async function installedVersion(): Promise<string> {
+  return JSON.parse(await readFile(manifestPath, 'utf8')).version
 }

@@ -2,8 +2,7 @@
 // data process, gossip and the reconciler, and starts and stops them in order. Everything that
 // safety depends on is in the data process, which keeps running if this process dies.
 
-import { closeSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
+import { type FileHandle, rm } from 'node:fs/promises'
 import { availableParallelism } from 'node:os'
 import type { FastifyInstance } from 'fastify'
 import { createServer } from '../api/server.ts'
@@ -25,7 +24,7 @@ import { driveCheckMs } from '../disk/drives.ts'
 import { findSystemd } from '../filesystems/boot-units.ts'
 import type { ReadFreeSpace } from '../services/volume/space/limits.ts'
 import { admission } from './admission.ts'
-import { listen } from './api/listener.ts'
+import { keepListening, listen } from './api/listener.ts'
 import { buildServices } from './api/services.ts'
 import { watchBackupMounts } from './backup-mount-watch.ts'
 import { ChangeNotices, wakeOnChanges } from './change-notices.ts'
@@ -37,6 +36,8 @@ import { dataConfig, writeDataConfig } from './data-process/config.ts'
 import { DataLink, type DataRunner } from './data-process/link.ts'
 import { DeviceShutdown, unmountMs } from './device-shutdown.ts'
 import { ServiceMark } from './directory/crash-evidence.ts'
+import { restoreDeletedFiles } from './directory/deleted-files.ts'
+import { DiskListWatch } from './directory/disk-list.ts'
 import { lockDirectory } from './directory/lock.ts'
 import { preserveNewerFiles } from './directory/newer-files.ts'
 import {
@@ -96,7 +97,7 @@ export class Control {
   readonly #init: ControlInit
   readonly #apiSocket: string
   readonly #mark: ServiceMark
-  #lock: number | undefined
+  #lock: FileHandle | undefined
   #link: DataLink | undefined
   #app: FastifyInstance | undefined
   #services: Services | undefined
@@ -122,11 +123,11 @@ export class Control {
    */
   async start(): Promise<void> {
     const { config, paths, clock, random, log, loops, gossip } = this.#init
-    makeDirectories(paths)
+    await makeDirectories(paths)
     // The lock and the socket come first, so that a second daemon fails before it changes anything.
-    this.#lock = lockDirectory(paths.dir)
-    makeRoomForStart(paths)
-    preserveNewerFiles(paths.dir, log)
+    this.#lock = await lockDirectory(paths.dir)
+    await makeRoomForStart(paths)
+    await preserveNewerFiles(paths.dir, log)
     const group = await findApiGroup(config, log)
     const link = new DataLink({
       socketPath: paths.dataSocket,
@@ -135,7 +136,7 @@ export class Control {
       clock,
       log,
       onConnect: hello => {
-        shareNbdSocket(paths, group, log)
+        void shareNbdSocket(paths, group, log)
         cluster.invalidate()
         this.peer.connected(hello)
       },
@@ -150,7 +151,13 @@ export class Control {
     const cluster = new ClusterPort(link, { clock, random, admission })
     const notices: ChangeNotices = new ChangeNotices(loops, cluster, this.peer)
     const processor = new ProcessorWatch(clock, () => readRunQueueTimes(this.#init.process.pid))
-    const watches = [processor, this.#watchMounts(cluster), new ConnectionWatch(cluster, this.peer)]
+    const diskList = new DiskListWatch(paths.dir)
+    const watches = [
+      processor,
+      diskList,
+      this.#watchMounts(cluster),
+      new ConnectionWatch(cluster, this.peer),
+    ]
     const machineFindings = (): MachineFinding[] =>
       [this.#machine, this.#plugin, services.exports.sockets, ...watches].flatMap(
         one => one?.findings() ?? [],
@@ -172,6 +179,7 @@ export class Control {
     this.#deviceShutdown = new DeviceShutdown(services.devices, this.#init)
     this.#app = await createServer(services, programVersion(), log, link.firstStart)
     await listen(this.#app, this.#apiSocket, group)
+    keepListening(this.#app, this.#apiSocket, group, loops)
     writePidFile(paths.controlPid, process.pid)
     // This precedes readiness, so that a container engine that starts next finds the plugin.
     this.#plugin = await startDockerPlugin({ ...this.#init, cluster }, this.peer, this.#apiSocket)
@@ -183,7 +191,7 @@ export class Control {
       services.sites.channels.accept(...all),
     )
     for (const watch of watches) watch.start(loops)
-    this.#startLoops(cluster, services)
+    this.#startLoops(cluster, services, group)
   }
 
   #watchMounts(cluster: ClusterPort): MountWatch {
@@ -194,12 +202,15 @@ export class Control {
     return this.#mounts
   }
 
-  #startLoops(cluster: ClusterPort, services: Services): void {
-    const { log, loops, gossip } = this.#init
+  #startLoops(cluster: ClusterPort, services: Services, group: number | undefined): void {
+    const { paths, log, loops, gossip } = this.#init
     const parts = { ...this.#init, cluster, services, peer: this.peer }
     startClusterLoops(parts)
     startWatchLoops(parts)
-    startLocalLoop({ ...parts, mark: this.#mark, plugin: this.#plugin })
+    const local = startLocalLoop({ ...parts, mark: this.#mark, plugin: this.#plugin })
+    const shareSockets = () => shareNbdSocket(paths, group, log).then(() => local.wake())
+    const dataPid = () => this.#init.process.pid
+    restoreDeletedFiles({ paths, loops, mark: this.#mark, dataPid, shareSockets })
     watchBackupMounts(loops, cluster, this.peer, this.#apiSocket)
     services.diskHealth.start(log, loops)
     loops.repeat('label the drives', driveCheckMs, async () => {
@@ -258,7 +269,7 @@ export class Control {
     await this.#mark.remove()
     await rm(this.#init.paths.controlPid, { force: true })
     await rm(this.#init.paths.dataPid, { force: true })
-    if (this.#lock !== undefined) closeSync(this.#lock)
+    await this.#lock?.close()
     this.#lock = undefined
   }
 
@@ -267,7 +278,7 @@ export class Control {
     ofMachine: () => MachineFinding[],
     { remote, diskHealth, disks }: Services,
   ): void {
-    const { paths, config, clock, log, loops, gossip } = this.#init
+    const { config, clock, log, loops, gossip } = this.#init
     gossip.onDigest((peer, digest) => this.peer.recordDigest(peer, digest))
     this.#relay = new LogRelay({ gossip, data: cluster.data, loops })
     gossip.onEvent((peer, event) => log.info({ ...event, peer }, event.message))
@@ -279,7 +290,7 @@ export class Control {
     const health = () => diskHealth.readings()
     const parts = { gossip, cluster, peer: this.peer, clock, loops }
     const grownSizes = () => disks.drives.grownSizes
-    const machineFindings = () => ownFindings(ofMachine(), paths, remote)
+    const machineFindings = () => ownFindings(ofMachine(), remote)
     const onView = () => this.#relay?.wake()
     const mountUsages = () => this.#mounts!.usages()
     const sources = { health, machineFindings, grownSizes, mountUsages }

@@ -15,7 +15,7 @@ import { inspectVolume } from '../drivers/docker/engines.ts'
 import { relayedSocket } from '../drivers/docker/relay.ts'
 import { createPluginServer } from '../drivers/docker/server.ts'
 import { run } from '../filesystems/file-systems.ts'
-import { listen } from './api/listener.ts'
+import { keepListening, listen } from './api/listener.ts'
 
 const relayUnit = 'shoal-docker.socket'
 /** The path on which `relayUnit` listens. */
@@ -74,6 +74,7 @@ export async function startDockerPlugin(
   const app = createPluginServer(driver, log)
   try {
     await listen(app, socket, undefined)
+    keepListening(app, socket, undefined, loops)
   } catch (thrown) {
     const { message, why } = toShoalError(thrown)
     const next = 'set docker.socket to another path, or docker.enabled to false'

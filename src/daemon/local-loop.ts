@@ -1,5 +1,6 @@
 // Brings this peer's devices, sockets and files in line with the cluster state, after each change.
 
+import type { Loop } from '../common/loop.ts'
 import type { PeerPaths } from '../common/paths.ts'
 import type { ClusterState } from '../data/state.ts'
 import type { ClusterLoopsInit } from './cluster-loops.ts'
@@ -17,7 +18,7 @@ export interface LocalLoopInit extends ClusterLoopsInit {
 }
 
 /** Starts the loop, which also runs when the addresses of this machine change. */
-export function startLocalLoop(init: LocalLoopInit): void {
+export function startLocalLoop(init: LocalLoopInit): Loop {
   const { cluster, services, peer, config, paths, clock, log, loops } = init
   const { devices } = services
   const ports = new PortAddresses(paths.portsFile)
@@ -44,4 +45,5 @@ export function startLocalLoop(init: LocalLoopInit): void {
   const task = 'apply the cluster state locally'
   const loop = loops.follow(cluster, { task, on: 'member', pass, retryMs: gapMs, gapMs })
   watchAddresses({ loops, addresses: () => addressesOf(config), onChange: () => loop.wake() })
+  return loop
 }

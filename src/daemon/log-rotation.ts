@@ -1,11 +1,25 @@
 // Rotates the logs in the peer directory. Their writers keep them open for appending, and the data
 // process must never wait for this one. So a log is copied and then truncated, instead of renamed.
-import { appendFileSync, closeSync, ftruncateSync, openSync, readSync } from 'node:fs'
+import { once } from 'node:events'
 import { copyFile, mkdir, rename, rm, stat } from 'node:fs/promises'
 import { basename, dirname } from 'node:path'
+import { Worker } from 'node:worker_threads'
 import type { Loops } from '../common/loop.ts'
+import { DeletedLog } from './deleted-log.ts'
 
 const checkEveryMs = 5_000
+
+/** The program of `moveRest`. On a thread of its own, nothing comes between its last read and the truncation. */
+const moveScript = `
+const fs = require('node:fs')
+let { path, copy, position } = require('node:worker_threads').workerData
+const file = fs.openSync(path, 'r+')
+const buffer = Buffer.alloc(2 ** 20)
+for (let count = 1; count > 0; position += count) {
+  count = fs.readSync(file, buffer, { position })
+  if (count > 0) fs.appendFileSync(copy, buffer.subarray(0, count))
+}
+fs.ftruncateSync(file)`
 
 /**
  * The settings of log rotation. A log is rotated once it has `bytes`, and `keep` older files
@@ -17,12 +31,18 @@ export interface LogLimits {
 }
 
 /**
- * Rotates the log files at `paths` if they are too large, now and then periodically for as long as
- * the process runs.
+ * Rotates the log at `path` if it is too large, and restores it if it was deleted, now and then periodically.
+ * `pid` returns the process whose standard error it is.
  */
-export function startLogRotation(paths: string[], limits: LogLimits, loops: Loops): void {
-  for (const path of paths)
-    loops.repeat(`rotate ${basename(path)}`, checkEveryMs, () => rotateIfLarge(path, limits)).wake()
+export function startLogRotation(
+  path: string,
+  pid: () => number | null,
+  limits: LogLimits,
+  loops: Loops,
+): void {
+  const deleted = new DeletedLog(path, pid, limits.bytes)
+  const check = () => deleted.follow().finally(() => rotateIfLarge(path, limits))
+  loops.repeat(`rotate ${basename(path)}`, checkEveryMs, check).wake()
 }
 
 /**
@@ -40,7 +60,7 @@ export async function rotateIfLarge(path: string, { bytes, keep }: LogLimits): P
   const copy = `${path}.new`
   try {
     await copyFile(path, copy)
-    moveRest(path, copy, (await stat(copy)).size)
+    await moveRest(path, copy, (await stat(copy)).size)
   } catch (thrown) {
     await rm(copy, { force: true })
     throw thrown
@@ -51,18 +71,9 @@ export async function rotateIfLarge(path: string, { bytes, keep }: LogLimits): P
 }
 
 /** Appends the lines that were written during the copy, and empties the log. */
-function moveRest(path: string, copy: string, position: number): void {
-  const file = openSync(path, 'r+')
-  try {
-    const buffer = Buffer.alloc(2 ** 20)
-    for (let count = 1; count > 0; position += count) {
-      count = readSync(file, buffer, { position })
-      if (count > 0) appendFileSync(copy, buffer.subarray(0, count))
-    }
-    ftruncateSync(file)
-  } finally {
-    closeSync(file)
-  }
+async function moveRest(path: string, copy: string, position: number): Promise<void> {
+  const options = { eval: true, execArgv: [], workerData: { path, copy, position } }
+  await once(new Worker(moveScript, options), 'exit')
 }
 
 function ignoreMissing(error: NodeJS.ErrnoException): undefined {

@@ -110,7 +110,8 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
   await control.start()
   // The start has locked the directory, so no other daemon rotates these files.
   const limits = { bytes: config['log.max_size'], keep: config['log.keep'] }
-  startLogRotation([paths.dataLog, paths.controlLog], limits, loops)
+  startLogRotation(paths.dataLog, () => dataProcess.pid, limits, loops)
+  startLogRotation(paths.controlLog, () => process.pid, limits, loops)
   loops.watch()
   loops.repeat('release free memory', trimIntervalMs, () => native().trimHeap())
   await stop(control, await ended, log)

@@ -46,7 +46,7 @@ export interface DisksInit extends NewDiskChecksInit, Omit<AdditionsInit, 'drive
   whyHealthUnknown: (disk: number) => string | null
   maxReplicasWithout: MaxReplicasQuery
   /** Returns why the local peer cannot read its disk list, or null if it can. */
-  listFault: () => string | null
+  listFault: () => Promise<string | null>
 }
 
 /** The disk service. Methods that take an ID throw `not_found` for an unknown disk. */
@@ -79,13 +79,13 @@ export class Disks {
 
   async list(): Promise<DiskView[]> {
     const [state, local] = await Promise.all([this.#cluster.state(), this.#local()])
-    const known = this.#viewContext(state, local)
+    const known = await this.#viewContext(state, local)
     return state.disks.map(disk => diskView(known, disk))
   }
 
   async show(id: number): Promise<DiskView> {
     const [state, local] = await Promise.all([this.#cluster.state(), this.#local()])
-    return diskView(this.#viewContext(state, local), findDisk(state, id))
+    return diskView(await this.#viewContext(state, local), findDisk(state, id))
   }
 
   /**
@@ -155,7 +155,7 @@ export class Disks {
         reply: () => ({ state, disk }),
       }
     })
-    return diskView(this.#viewContext(state, await this.#local()), { ...disk, state: 'out' })
+    return diskView(await this.#viewContext(state, await this.#local()), { ...disk, state: 'out' })
   }
 
   /** Dry run of `remove`: it throws the same errors but changes nothing. */
@@ -203,11 +203,14 @@ export class Disks {
     return { state, disk, ids }
   }
 
-  #viewContext(state: ClusterState, local: LocalDisk[]): ViewContext {
+  async #viewContext(state: ClusterState, local: LocalDisk[]): Promise<ViewContext> {
     const used = new Map(this.#init.used())
     const writes = new Map(this.#init.writes())
     const { selfId, listFault } = this.#init
-    const whyUnlisted = (peer: number) => (peer === selfId() ? listFault() : null)
+    const listed = new Set(local.map(disk => disk.disk_id))
+    const isComplete = state.disks.every(disk => disk.peer !== selfId() || listed.has(disk.id))
+    const fault = isComplete ? null : await listFault()
+    const whyUnlisted = (peer: number) => (peer === selfId() ? fault : null)
     const smart = this.#init.smart()
     const healthOf = (disk: number) => {
       const health = smart.disks.get(disk) ?? unknownHealth

@@ -2,7 +2,6 @@
 // is a symbolic link to the file, which the data process cannot forge, and which its broker looks for
 // (native/crates/system/src/disk/access.rs). A file that holds a store needs none.
 import { randomUUID } from 'node:crypto'
-import { rmSync } from 'node:fs'
 import { mkdir, rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 
@@ -29,9 +28,9 @@ export async function withGrants<T>(
  * Withdraws all permissions that `withGrants` has given. A read-only peer directory must not
  * prevent a start, so this ignores errors.
  */
-export function removeGrants(grantDir: string): void {
+export async function removeGrants(grantDir: string): Promise<void> {
   try {
-    rmSync(grantDir, { recursive: true, force: true })
+    await rm(grantDir, { recursive: true, force: true })
   } catch {
     // The remaining grants name files that the operator has chosen as disks.
   }

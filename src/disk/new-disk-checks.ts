@@ -70,7 +70,7 @@ export interface NewDisk {
 export interface NewDiskChecksInit {
   selfId: () => number | null
   /** Returns the ID of the disk at `path` in this peer's disk list. */
-  listedAt: (path: string) => number | undefined
+  listedAt: (path: string) => Promise<number | undefined>
   /** The path of the file of `ReleasedMedia`. */
   releasedFile: string
 }
@@ -196,7 +196,7 @@ export class NewDiskChecks {
    */
   async #awaitRelease(path: string): Promise<void> {
     await poll(releaseMs, 50, async () => {
-      const id = this.#init.listedAt(path)
+      const id = await this.#init.listedAt(path)
       if (id === undefined) return true
       return (await this.#cluster.state(0)).disks.some(one => one.id === id) || undefined
     })

@@ -21,7 +21,7 @@ export interface Attachment {
 
 /** Records a user of the attachment. `user` is any text that identifies it. Idempotent. */
 export async function addUser({ volume, generation }: Attachment, user: string): Promise<void> {
-  makeDir(join(usersRoot, volume))
+  await makeDir(join(usersRoot, volume))
   await writeFile(join(usersRoot, volume, `${generation}.${hashOf(user)}`), '')
 }
 

@@ -1,8 +1,9 @@
 // Runs a full check of an ext4 or XFS file system that is not mounted, and repairs it on request. The
 // maintenance of shares calls it. The exit statuses are those of e2fsck(8) and xfs_repair(8).
+
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { closeSync, openSync, writeSync } from 'node:fs'
+import { type FileHandle, open } from 'node:fs/promises'
 import { ShoalError } from '../common/errors.ts'
 import { isInPath } from '../common/os/program-path.ts'
 import { retry } from '../common/retry.ts'
@@ -60,7 +61,7 @@ export async function fsck(request: FsckRequest): Promise<'clean' | 'repaired' |
   const { device, type, logPath, discardJournal, signal } = request
   signal.throwIfAborted()
   const checker = checkerFor(type)
-  const log = openSync(logPath, 'w', 0o600)
+  const log = await open(logPath, 'w', 0o600)
   const runWith = (options: string[]) =>
     runLogged([checker.program, ...options, device], log, signal)
   const isClean = async () => {
@@ -79,7 +80,7 @@ export async function fsck(request: FsckRequest): Promise<'clean' | 'repaired' |
     if (checker === xfsRepair && status === xfsLogIsDirty) throw journalError()
     return (await isClean()) ? 'repaired' : 'damaged'
   } finally {
-    closeSync(log)
+    await log.close()
   }
 }
 
@@ -94,12 +95,15 @@ function checkerFor(type: string): Checker {
  * Replays the journal of a file system by mounting it. Returns false if the file system cannot be
  * mounted. The kernel then keeps its journal.
  */
-async function replayJournal({ device, type, dir }: FsckRequest, log: number): Promise<boolean> {
+async function replayJournal(
+  { device, type, dir }: FsckRequest,
+  log: FileHandle,
+): Promise<boolean> {
   if ((await extState(device, type))?.needsRecovery === false) return true
   try {
     await mount(device, dir, type, type === 'xfs' ? ['nouuid'] : [])
   } catch (thrown) {
-    writeSync(log, `${(thrown as ShoalError).why ?? thrown}\n`)
+    await log.write(`${(thrown as ShoalError).why ?? thrown}\n`)
     return false
   }
   await retry('busy', () => unmount(dir))
@@ -116,11 +120,11 @@ function journalError(): ShoalError {
  * Runs a command with its output in the file `log`, and returns its exit status. The command is
  * killed when this process ends, because it would keep the device from the next daemon.
  */
-async function runLogged(command: string[], log: number, signal: AbortSignal): Promise<number> {
+async function runLogged(command: string[], log: FileHandle, signal: AbortSignal): Promise<number> {
   signal.throwIfAborted()
-  writeSync(log, `$ ${command.join(' ')}\n`)
+  await log.write(`$ ${command.join(' ')}\n`)
   const child = spawn('setpriv', ['--pdeathsig', 'KILL', ...command], {
-    stdio: ['ignore', log, log],
+    stdio: ['ignore', log.fd, log.fd],
   })
   // After SIGTERM, e2fsck writes what it has changed so far.
   const stop = () => child.kill('SIGTERM')

@@ -1,12 +1,13 @@
 // Maintains the lines that `shoal mount --persist` adds to /etc/fstab. They carry the option
 // `x-shoal`; all other lines are preserved byte for byte. With an fstab entry, systemd orders the
 // mount after the daemon and before the services that need it. `PersistentMounts` reads the entries.
+
 import { execFile } from 'node:child_process'
-import { existsSync } from 'node:fs'
 import { readFile, realpath } from 'node:fs/promises'
 import { basename, dirname } from 'node:path'
 import { promisify } from 'node:util'
 import { ShoalError } from '../common/errors.ts'
+import { exists } from '../common/os/exists.ts'
 import { replaceFile } from '../common/os/replace-file.ts'
 import { shellQuote } from '../common/text/shell-quote.ts'
 import { markerOption, run } from './file-systems.ts'
@@ -161,7 +162,7 @@ export class Fstab {
    * cannot use, and the reload still succeeds.
    */
   async whyIgnored(dir: string): Promise<string | null> {
-    if (!existsSync('/run/systemd/system')) return null
+    if (!(await exists('/run/systemd/system'))) return null
     // systemctl converts a path into the name of its mount unit.
     const args = ['show', '--property=LoadState,SourcePath', '--', dir]
     const shown = (await run('systemctl', args).catch(() => '')).split('\n')
@@ -176,7 +177,7 @@ export class Fstab {
       const path = await realpath(this.#path).catch(() => this.#path)
       await replaceFile(path, Buffer.from(lines.map(line => `${line}\n`).join(''), 'latin1'))
     })
-    if (this.#path !== systemPath || !existsSync('/run/systemd/system')) return
+    if (this.#path !== systemPath || !(await exists('/run/systemd/system'))) return
     // This only updates the running systemd. The next boot reads the file in any case.
     await promisify(execFile)('systemctl', ['daemon-reload']).catch(() => undefined)
   }
@@ -186,7 +187,7 @@ export class Fstab {
    * encoding survive.
    */
   async #lines(): Promise<string[]> {
-    const text = existsSync(this.#path) ? await readFile(this.#path, 'latin1') : ''
+    const text = (await exists(this.#path)) ? await readFile(this.#path, 'latin1') : ''
     return text === '' ? [] : text.replace(/\n$/, '').split('\n')
   }
 }

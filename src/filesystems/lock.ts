@@ -1,6 +1,6 @@
 // Serializes work on one volume across the processes of a machine: commands, LXC hooks and the
 // volume plugin. The kernel releases a lock when its holder exits.
-import { closeSync, openSync } from 'node:fs'
+import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { poll } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
@@ -18,16 +18,16 @@ const retryMs = 50
 export async function withLock<T>(name: string, work: () => Promise<T>): Promise<T> {
   if (process.getuid?.() !== 0)
     throw new ShoalError('denied', 'only root can mount and unmount volumes')
-  makeDir(lockDir)
-  const file = openSync(join(lockDir, name), 'a', 0o600)
+  await makeDir(lockDir)
+  const file = await open(join(lockDir, name), 'a', 0o600)
   try {
-    if (await poll(lockTimeoutMs, retryMs, () => native().lockFile(file) || undefined))
+    if (await poll(lockTimeoutMs, retryMs, () => native().lockFile(file.fd) || undefined))
       return await work()
     throw new ShoalError('busy', `another process is mounting or unmounting ${name}`, {
       next: 'wait for it; shoal status shows whether its I/O is blocked',
     })
   } finally {
-    closeSync(file)
+    await file.close()
   }
 }
 

@@ -39,7 +39,7 @@ export async function unsealMountPoint(dir: string): Promise<void> {
 }
 
 async function setFlag(dir: string, flag: '+i' | '-i'): Promise<string> {
-  makeDir(viewDir)
+  await makeDir(viewDir)
   const args = ['sh', '-c', script, 'sh', dirname(dir), basename(dir), flag]
   return run('unshare', ['--mount', '--propagation', 'private', ...args])
 }

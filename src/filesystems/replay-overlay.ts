@@ -61,7 +61,7 @@ async function createOverlay(device: string): Promise<string> {
     throw new ShoalError('io', `${device} is no longer a block device`)
   const path = overlayPrefix + number.replace(':', '-')
   const file = join(writesDir, number)
-  makeDir(writesDir, 0o700)
+  await makeDir(writesDir, 0o700)
   try {
     await writeFile(file, '', { mode: 0o600 })
     // The file is sparse, and has room for every block and for the index of the blocks.

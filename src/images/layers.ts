@@ -1,10 +1,11 @@
 // Finds the format of an image and all files that QEMU reads for it, with `qemu-img info`. A layer is
 // one image of a backing chain. `inspectImage` checks the layers that this module returns.
 
+import { createReadStream } from 'node:fs'
 import { open, stat } from 'node:fs/promises'
 import { extname, resolve } from 'node:path'
 import { ShoalError } from '../common/errors.ts'
-import { readFileBytes } from '../common/os/bounded-input.ts'
+import { readStreamBytes } from '../common/os/bounded-input.ts'
 import { nodeName, run } from './programs.ts'
 
 /** The formats that can be imported, by QEMU's names. `vpc` is VHD. */
@@ -216,7 +217,7 @@ async function refuseDifferencing(path: string): Promise<void> {
  */
 async function refuseSkippedExtents(descriptor: string, count: number): Promise<void> {
   const lines =
-    readFileBytes(descriptor, 'document')
+    (await readStreamBytes(createReadStream(descriptor), descriptor, 'document'))
       .toString('latin1')
       .match(/^\s*(RW|RDONLY|NOACCESS)\b/gm) ?? []
   if (lines.length <= count) return

@@ -3,11 +3,22 @@
 // again, and continues its download.
 
 import { hash } from 'node:crypto'
-import { closeSync, existsSync, openSync } from 'node:fs'
-import { lstat, mkdir, readFile, realpath, rm, stat, statfs, truncate } from 'node:fs/promises'
+import {
+  type FileHandle,
+  lstat,
+  mkdir,
+  open,
+  readFile,
+  realpath,
+  rm,
+  stat,
+  statfs,
+  truncate,
+} from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { sleep } from '../common/clock.ts'
 import { ShoalError, toShoalError } from '../common/errors.ts'
+import { exists } from '../common/os/exists.ts'
 import { proxyFor } from '../common/os/proxy.ts'
 import { formatSize } from '../common/units.ts'
 import { native } from '../native.ts'
@@ -120,7 +131,7 @@ export class Staging {
   readonly #dir: string
   readonly #options: StagingOptions
   /** The locked directory, once it exists. */
-  #lock: number | undefined
+  #lock: FileHandle | undefined
   #keepsDownload = false
   /** The name that messages give to each temporary file, by its path. */
   readonly #titles = new Map<string, string>()
@@ -168,15 +179,16 @@ export class Staging {
 
   /** Keeps the download for the next attempt, after a failure that the file has not caused. */
   keepDownload(): void {
-    this.#keepsDownload = existsSync(join(this.#dir, 'download'))
+    this.#keepsDownload = true
   }
 
   /** Deletes the files, except for a download that is to be kept. */
   async close(): Promise<void> {
     if (this.#lock === undefined) return
-    const unwanted = this.#keepsDownload ? join(this.#dir, 'unpacked') : this.#dir
+    const isKept = this.#keepsDownload && (await exists(join(this.#dir, 'download')))
+    const unwanted = isKept ? join(this.#dir, 'unpacked') : this.#dir
     await rm(unwanted, { recursive: true, force: true })
-    closeSync(this.#lock)
+    await this.#lock.close()
   }
 
   /** Creates and locks the directory. Its name is predictable, so another user may have taken it. */
@@ -189,9 +201,9 @@ export class Staging {
         next: 'delete it, or name another place for temporary files in TMPDIR',
       })
     }
-    const lock = openSync(this.#dir, 'r')
-    if (!native().lockFile(lock)) {
-      closeSync(lock)
+    const lock = await open(this.#dir, 'r')
+    if (!native().lockFile(lock.fd)) {
+      await lock.close()
       throw new ShoalError('busy', 'another command is importing this volume', {
         next: 'wait until it has ended, or interrupt it',
       })

@@ -1,11 +1,12 @@
 // A copy of a volume has the UUIDs and labels of its origin. udev asks bin/link-claims which of them gets
 // the links in /dev/disk (docs/internals/io-path.md). This module owns that program's list of the volumes
 // that may get one, which `Devices` updates before it shows a device to udev.
+
 import { execFile } from 'node:child_process'
-import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { promisify } from 'node:util'
+import { exists } from '../common/os/exists.ts'
 import { replaceFile } from '../common/os/replace-file.ts'
 import { packageRoot } from '../common/version.ts'
 import type { ClusterState, VolumeRecord } from '../data/state.ts'
@@ -52,9 +53,9 @@ export class LinkClaims {
     if (list === this.#listed) return
     this.#listed = undefined
     const path = join(this.#dir, 'run/link-claimants')
-    if (list !== '' || existsSync(path)) await replaceFile(path, list)
+    if (list !== '' || (await exists(path))) await replaceFile(path, list)
     // The program creates its lock before it reads the list. Without one, udev has made no claim.
-    if (existsSync(join(this.#dir, 'run/link-claims.lock'))) {
+    if (await exists(join(this.#dir, 'run/link-claims.lock'))) {
       const args = [program, this.#dir, ...(await this.#deletedVolumes(state)).map(String)]
       await promisify(execFile)('/bin/sh', args, { env: {}, timeout: programLimitMs })
     }

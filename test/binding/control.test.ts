@@ -64,8 +64,11 @@ function createDaemon(dir: string, flags: Record<string, string> = {}, process =
 
 control('a second daemon for the same directory is refused and changes nothing', async () => {
   const dir = join(root, 'peer')
-  const first = createDaemon(dir)
+  const started = Promise.withResolvers<void>()
+  const first = createDaemon(dir, {}, { ...noData, start: () => started.resolve() })
   await first.start()
+  // The first daemon completes the file for the start of its data process.
+  await started.promise
   const readDataConfig = () => readFileSync(join(dir, 'run/data.json'), 'utf8')
   const before = readDataConfig()
   const link = join(root, 'link')

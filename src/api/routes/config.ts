@@ -2,7 +2,7 @@
 import { Type } from 'typebox'
 import type { ConfigView } from '../../common/config-report.ts'
 import { whyTooOld } from '../../common/older-daemon.ts'
-import { programVersion } from '../../common/version.ts'
+import { installedVersion } from '../../common/version.ts'
 import { define } from '../route.ts'
 import type { Services } from '../services.ts'
 import { Nullable } from './schemas.ts'
@@ -71,8 +71,8 @@ function overridden(setting: ConfigView['settings'][number], value: string | und
 
 /** Returns the settings of this peer, with the reason why its daemon would not start again. */
 export async function readSettings({ settings, versions, cluster }: Services): Promise<ConfigView> {
-  const view = settings.show()
-  const [installed, running] = [programVersion(), versions().control]
+  const view = await settings.show()
+  const [installed, running] = [await installedVersion(), versions().control]
   const state = installed === running ? null : await cluster.state().catch(() => null)
   const isAtNewestLevel = state !== null && state.level >= state.level_newest
   return { ...view, error: view.error ?? whyTooOld(installed, running, isAtNewestLevel) }

@@ -90,9 +90,9 @@ function relocateDemo(dir: string, demo: Demo): Demo {
  * Creates the demo directory if necessary.
  * @throws ShoalError `usage` if it cannot be created; `denied` if other users control it.
  */
-export function makeDemoDir(dir: string): void {
+export async function makeDemoDir(dir: string): Promise<void> {
   try {
-    makeDir(dir)
+    await makeDir(dir)
   } catch (thrown) {
     throw new ShoalError('usage', `cannot use ${dir} as the demo directory`, {
       why: (thrown as Error).message,

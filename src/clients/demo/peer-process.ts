@@ -54,7 +54,7 @@ export function apiOf(peer: DemoPeer, timeoutMs?: number): ApiClient {
  */
 export async function startPeer(peer: DemoPeer, readyMs = defaultReadyMs): Promise<boolean> {
   const isRunning = findProcesses(peer).control !== undefined
-  if (!isRunning) spawnControl(peer)
+  if (!isRunning) await spawnControl(peer)
   const paths = peerPaths(peer.dir)
   const isReady = await poll(readyMs, readyPollMs, async () => {
     if (!findProcesses(peer).control) return false
@@ -71,10 +71,10 @@ export async function startPeer(peer: DemoPeer, readyMs = defaultReadyMs): Promi
 
 const spawnedPid = (peer: DemoPeer) => join(peer.dir, 'run/spawned.pid')
 
-function spawnControl(peer: DemoPeer): void {
+async function spawnControl(peer: DemoPeer): Promise<void> {
   const paths = peerPaths(peer.dir)
-  makeDir(paths.run)
-  makeDir(paths.logDir)
+  await makeDir(paths.run)
+  await makeDir(paths.logDir)
   if (!existsSync(paths.config)) writeFileSync(paths.config, peerSettings(peer))
   const log = openSync(paths.controlLog, 'a')
   const argv = [

@@ -43,7 +43,7 @@ const pollMs = 50
  */
 export async function demoUp(request: DemoRequest, report: Report): Promise<DemoView> {
   checkRequest(request)
-  makeDemoDir(request.dir)
+  await makeDemoDir(request.dir)
   return withDemoLock(request.dir, async () => {
     const present = await resume(request, report)
     const demo = await prepare(request, present, systemRandom)
@@ -162,7 +162,7 @@ async function addDisks(
   const missing = missingDisks(demo, peer, paths)
   for (const index of missing) {
     report(`${peer.name}: preparing disk ${index + 1}`)
-    makeDir(`${peer.dir}/disks`)
+    await makeDir(`${peer.dir}/disks`)
     const disk = { path: diskPath(peer, index), size: demo.disk_size, class: null, wipe: false }
     await api.call('disk.add', { body: { ...disk, reserve: !request.fills_disks } })
   }

@@ -1,6 +1,7 @@
 // Looks up the machine's users and groups through NSS, and gives sockets to a group.
+
 import { execFile } from 'node:child_process'
-import { chmodSync, chownSync, readFileSync, statSync } from 'node:fs'
+import { chmod, chown, readFile, stat } from 'node:fs/promises'
 import { promisify } from 'node:util'
 
 const run = promisify(execFile)
@@ -37,7 +38,7 @@ export async function usersInGroup(name: string): Promise<number[]> {
   if (!group) return []
   const members = group[3] ? await entriesOf('passwd', ...group[3].split(',')) : []
   // Only local accounts are listed, because a directory service may have very many.
-  const local = readFileSync('/etc/passwd', 'utf8').split('\n')
+  const local = (await readFile('/etc/passwd', 'utf8')).split('\n')
   const primary = local.map(line => line.split(':')).filter(user => user[3] === group[2])
   return [...new Set([...members, ...primary].map(user => Number(user[2])))].filter(id => id !== 0)
 }
@@ -46,24 +47,24 @@ export async function usersInGroup(name: string): Promise<number[]> {
  * Gives the socket to `group` with mode 0660. If that is impossible the mode is 0600, because the
  * socket's default group might include all users.
  */
-export function setAccess(path: string, group: number | undefined): void {
-  const isShared = group !== undefined && tryChangeGroup(path, group)
-  setMode(path, isShared ? 0o660 : 0o600)
+export async function setAccess(path: string, group: number | undefined): Promise<void> {
+  const isShared = group !== undefined && (await tryChangeGroup(path, group))
+  await setMode(path, isShared ? 0o660 : 0o600)
 }
 
-/** Sets the permissions of a file, unless it has them. On a hung disk, any write would stop the process. */
-export function setMode(path: string, mode: number): void {
-  if ((statSync(path).mode & 0o7777) !== mode) chmodSync(path, mode)
+/** Sets the permissions of a file, unless it has them. On a hung disk, any write would wait. */
+export async function setMode(path: string, mode: number): Promise<void> {
+  if (((await stat(path)).mode & 0o7777) !== mode) await chmod(path, mode)
 }
 
 /**
  * Gives a file to a group. Returns false on failure. Only root can assign a group that the user
  * does not belong to.
  */
-function tryChangeGroup(path: string, group: number): boolean {
-  if (statSync(path).gid === group) return true
+async function tryChangeGroup(path: string, group: number): Promise<boolean> {
+  if ((await stat(path)).gid === group) return true
   try {
-    chownSync(path, sameUser, group)
+    await chown(path, sameUser, group)
     return true
   } catch {
     return false

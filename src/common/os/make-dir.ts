@@ -1,20 +1,19 @@
 // Recursive directory creation. Node's own `recursive` option loops forever where the kernel
 // rejects new entries with ENOENT, as it does below /proc.
-import { existsSync, mkdirSync, statSync } from 'node:fs'
+import { mkdir, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
+import { exists } from './exists.ts'
 
 /**
  * Creates `path` and any missing parents with `mode`. An existing directory is left unchanged.
- * @throws The errors of `mkdirSync`.
+ * @throws The errors of `mkdir`.
  */
-export function makeDir(path: string, mode = 0o755): void {
+export async function makeDir(path: string, mode = 0o755): Promise<void> {
+  if (dirname(path) !== path && !(await exists(dirname(path)))) await makeDir(dirname(path), mode)
   try {
-    mkdirSync(path, { mode })
+    await mkdir(path, { mode })
   } catch (thrown) {
     const { code } = thrown as NodeJS.ErrnoException
-    if (code === 'EEXIST' && statSync(path).isDirectory()) return
-    if (code !== 'ENOENT' || existsSync(dirname(path))) throw thrown
-    makeDir(dirname(path), mode)
-    makeDir(path, mode)
+    if (code !== 'EEXIST' || !(await stat(path)).isDirectory()) throw thrown
   }
 }

@@ -1,15 +1,20 @@
 // Binds the REST API to its Unix socket. It replaces a stale socket, refuses to take over one that
 // another daemon serves, and sets the permissions. `Control` calls it at startup.
+
 import { lstat, rm } from 'node:fs/promises'
 import { createConnection } from 'node:net'
-import { dirname } from 'node:path'
+import { basename, dirname } from 'node:path'
 import type { FastifyInstance } from 'fastify'
 import { ShoalError } from '../../common/errors.ts'
+import type { Loops } from '../../common/loop.ts'
 import { setAccess } from '../../common/os/accounts.ts'
 import { makeDir } from '../../common/os/make-dir.ts'
+import {
+  deletionCheckMs,
+  listenAgainIfDeleted,
+  ownerOnlyUmask,
+} from '../../common/os/unix-socket.ts'
 import { socketPathBytesMax } from '../../common/paths.ts'
-
-const ownerOnlyUmask = 0o077
 
 /**
  * Starts listening on `path`, accessible to the daemon's user and to the group with ID `group`.
@@ -33,12 +38,26 @@ export async function listen(
   }
   await removeStaleSocket(path)
   await bind(app, path)
-  setAccess(path, group)
+  await setAccess(path, group)
+}
+
+/** Creates the socket of a listening `app` again whenever its file is deleted, until `loops` stop. */
+export function keepListening(
+  app: FastifyInstance,
+  path: string,
+  group: number | undefined,
+  loops: Loops,
+): void {
+  let isClosed = false
+  loops.onStop(() => (isClosed = true))
+  loops.repeat(`restore the socket ${basename(path)}`, deletionCheckMs, async () => {
+    if (await listenAgainIfDeleted(app.server, path, () => isClosed)) await setAccess(path, group)
+  })
 }
 
 async function bind(app: FastifyInstance, path: string): Promise<void> {
   try {
-    makeDir(dirname(path))
+    await makeDir(dirname(path))
     await listenPrivately(app, path)
   } catch (thrown) {
     throw new ShoalError('usage', `cannot create the API socket ${path}`, {

@@ -4,6 +4,7 @@
 import { Releases } from '../../api/releases.ts'
 import type { EventQuery, Services } from '../../api/services.ts'
 import type { Clock } from '../../common/clock.ts'
+import { coalesce } from '../../common/coalesce.ts'
 import type { ConfigReport } from '../../common/config-report.ts'
 import { readThreads } from '../../common/os/thread-times.ts'
 import { systemRandom } from '../../common/random.ts'
@@ -399,7 +400,7 @@ function diskServices(init: ServicesInit, health: DiskHealthMonitor) {
     maxReplicasWithout,
     selfId: () => peer.peerId,
     failTask: (id, message) => peer.tasks.fail(id, message),
-    listFault: () => diskListFault(paths.dir)?.why ?? null,
+    listFault: coalesce(async () => (await diskListFault(paths.dir))?.why ?? null),
     listedAt: path => listedDiskAt(paths.dir, path),
   })
   peer.releasedMedia = disks.checks.released

@@ -53,8 +53,7 @@ async function gatherStatus(init: StatusInit, services: StatusServices): Promise
   ])
   const ownPaths = network.paths.filter(path => path.from === self)
   const health = () => services.diskHealth.readings()
-  const machineFindings = () =>
-    ownFindings(init.machineFindings?.() ?? [], init.paths, services.remote)
+  const machineFindings = () => ownFindings(init.machineFindings?.() ?? [], services.remote)
   const reports = peer.reports(
     await readOwnReport({ ...init, health, machineFindings }, state, ownPaths),
   )

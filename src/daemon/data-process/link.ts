@@ -47,7 +47,7 @@ export interface DataRunner {
   isAlive(): boolean
   start(configPath: string): void
   /** Returns the last line of the data log, which may come from an earlier run, if there is one. */
-  lastLogLine(): string | undefined
+  lastLogLine(): Promise<string | undefined> | string | undefined
   signal(signal: NodeJS.Signals): boolean
 }
 
@@ -257,7 +257,7 @@ export class DataLink implements DataPort {
     if (process.isAlive()) return sleep(retryMs, this.#stopping.signal)
     if (this.#hasStarted) {
       // This is not always the cause, because a killed process logs nothing.
-      const line = process.lastLogLine()
+      const line = await process.lastLogLine()
       if (line) this.#failure = `it exited; the last line of its log is: ${line}`
       log.warn({ last_log_line: line }, 'the data process exited')
       this.#firstStart.resolve()

@@ -1,8 +1,9 @@
 // Spawns the data process and tracks it through its PID file, so that a restarted control process
 // finds the one that is already running. `DataLink` decides when to start and stop it.
-import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
+
 import { dataProgram } from '../../common/data-program.ts'
 import type { LogLevel } from '../../common/log.ts'
+import { readLastLine } from '../../common/os/last-line.ts'
 import {
   isAlive,
   type ProcessIdentity,
@@ -11,7 +12,6 @@ import {
   writePidFile,
 } from '../../common/os/process-identity.ts'
 import type { PeerPaths } from '../../common/paths.ts'
-import { removeGrants } from '../../disk/grants.ts'
 import { native } from '../../native.ts'
 
 /**
@@ -26,8 +26,6 @@ const envInherited = ['PATH', 'HOME', 'LANG', 'TZ', 'RUST_BACKTRACE', 'SHOAL_FOR
  */
 const envExtra = ['MIMALLOC_PURGE_DELAY=10000']
 
-/** Bytes to read from the end of the log to find its last line. */
-const logTailBytes = 1024
 /** The time and level that start a line of the data process's log. */
 const linePrefix = /^\d{4}-\S+Z +(?:(?:DEBUG|INFO|WARN|ERROR) )?/
 
@@ -64,31 +62,13 @@ export class DataProcess {
       return value === undefined ? [] : [`${name}=${value}`]
     })
     env.push(`SHOAL_LOG_LEVEL=${this.#logLevel}`, `SHOAL_DATA_CONFINE=${this.#isConfined}`)
-    // A daemon that was killed while it added a disk has left its grants.
-    removeGrants(this.#paths.grantDir)
     const pid = native().spawnData(argv, [...env, ...envExtra], this.#paths.dataLog)
     this.#identity = writePidFile(this.#paths.dataPid, pid)
   }
 
-  lastLogLine(): string | undefined {
-    let file: number | undefined
-    try {
-      file = openSync(this.#paths.dataLog, 'r')
-      const bytes = Buffer.alloc(logTailBytes)
-      const count = readSync(
-        file,
-        bytes,
-        0,
-        logTailBytes,
-        Math.max(0, fstatSync(file).size - logTailBytes),
-      )
-      const last = bytes.toString('utf8', 0, count).trimEnd().split('\n').at(-1)
-      return last?.replace(linePrefix, '') || undefined
-    } catch {
-      return undefined
-    } finally {
-      if (file !== undefined) closeSync(file)
-    }
+  async lastLogLine(): Promise<string | undefined> {
+    const last = await readLastLine(this.#paths.dataLog)
+    return last.replace(linePrefix, '') || undefined
   }
 
   signal(signal: NodeJS.Signals): boolean {

@@ -31,7 +31,7 @@ export class DiskListRepair {
   /** Checks the list once. If it cannot be rebuilt, the disks of peer `self` are marked down. */
   async run(self: number): Promise<void> {
     const { dir, cluster } = this.#init
-    const fault = diskListFault(dir)
+    const fault = await diskListFault(dir)
     if (!fault) return
     const { why } = fault
     // Propose before reading the state. Once the proposal is applied here, the local state is
@@ -53,7 +53,7 @@ export class DiskListRepair {
   async #replace({ path }: DiskListFault, own: readonly DiskRecord[]): Promise<string> {
     const lines = own.map(disk => ({ disk_id: disk.id, path: disk.path }))
     try {
-      return basename(replaceDiskList(path, lines, this.#init.clock.nowMs()))
+      return basename(await replaceDiskList(path, lines, this.#init.clock.nowMs()))
     } catch (thrown) {
       // The file system may be full, for example. The caller retries.
       await this.#markDown(own)

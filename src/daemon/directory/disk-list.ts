@@ -2,18 +2,13 @@
 // (docs/internals/formats/peer.md). The data process writes the file; if it cannot read it, it
 // leaves it untouched and opens no disks. A corrupt list can be rebuilt from the cluster state,
 // because each disk identifies itself and the data process finds it even under a new path.
-import {
-  closeSync,
-  fsyncSync,
-  linkSync,
-  openSync,
-  readFileSync,
-  renameSync,
-  writeFileSync,
-} from 'node:fs'
+import { link, open, readFile, rename, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import type { Loop, Loops } from '../../common/loop.ts'
 import type { MachineFinding } from '../../common/machine-finding.ts'
 import { fileVersion, parseFile } from './peer-file.ts'
+
+const checkMs = 2_000
 
 /** One entry of `disks.json`. */
 export interface ListedDisk {
@@ -32,7 +27,7 @@ export interface DiskListFault {
 }
 
 /** Checks the list in peer directory `dir`. Returns null if it is valid or does not exist. */
-export function diskListFault(dir: string): DiskListFault | null {
+export async function diskListFault(dir: string): Promise<DiskListFault | null> {
   const path = join(dir, 'disks.json')
   const corrupt = (why: string) => {
     const next =
@@ -40,7 +35,7 @@ export function diskListFault(dir: string): DiskListFault | null {
     return { path, why, next, isCorrupt: true }
   }
   try {
-    const found = parseFile(readFileSync(path))
+    const found = parseFile(await readFile(path))
     if (found && found.version > fileVersion) return newerFormatFault(path, found.version)
     return found && isList(found) ? null : corrupt('it is corrupt')
   } catch (thrown) {
@@ -53,9 +48,9 @@ export function diskListFault(dir: string): DiskListFault | null {
 }
 
 /** Returns the ID under which the list in `dir` has the disk at `path`, if it does. */
-export function listedDiskAt(dir: string, path: string): number | undefined {
+export async function listedDiskAt(dir: string, path: string): Promise<number | undefined> {
   try {
-    const { disks } = JSON.parse(readFileSync(join(dir, 'disks.json'), 'utf8'))
+    const { disks } = JSON.parse(await readFile(join(dir, 'disks.json'), 'utf8'))
     return (disks as ListedDisk[]).find(one => one.path === path)?.disk_id
   } catch {
     // There is no list yet, or `diskListFault` reports it.
@@ -69,13 +64,32 @@ function newerFormatFault(path: string, version: number): DiskListFault {
   return { path, why, next, isCorrupt: false }
 }
 
-/** Returns the `disk_list_unread` finding if the list cannot be read. */
-export function diskListFindings(dir: string): MachineFinding[] {
-  const fault = diskListFault(dir)
-  if (!fault) return []
-  const { path, why, next } = fault
-  const message = `the daemon cannot read its disk list ${path}: ${why}`
-  return [{ health: 'error', code: 'disk_list_unread', message, next }]
+/** Checks the list in the background, so that this peer's report never waits for its system disk. */
+export class DiskListWatch {
+  readonly #dir: string
+  #fault: DiskListFault | null = null
+
+  constructor(dir: string) {
+    this.#dir = dir
+  }
+
+  start(loops: Loops): Loop {
+    const loop = loops.repeat('check the disk list', checkMs, () => this.check())
+    loop.wake()
+    return loop
+  }
+
+  async check(): Promise<void> {
+    this.#fault = await diskListFault(this.#dir)
+  }
+
+  /** Returns the `disk_list_unread` finding if the last check could not read the list. */
+  findings(): MachineFinding[] {
+    if (!this.#fault) return []
+    const { path, why, next } = this.#fault
+    const message = `the daemon cannot read its disk list ${path}: ${why}`
+    return [{ health: 'error', code: 'disk_list_unread', message, next }]
+  }
 }
 
 /**
@@ -102,24 +116,20 @@ function hasOnly(found: object, names: string): boolean {
  * replacement is atomic: if the file were absent even briefly, the data process could start a new
  * list as if the peer had no disks.
  */
-export function replaceDiskList(path: string, disks: readonly ListedDisk[], nowMs: number): string {
+export async function replaceDiskList(
+  path: string,
+  disks: readonly ListedDisk[],
+  nowMs: number,
+): Promise<string> {
   const temporary = `${path}.made`
-  writeFileSync(temporary, JSON.stringify({ version: fileVersion, disks }, null, 2), {
+  await writeFile(temporary, JSON.stringify({ version: fileVersion, disks }, null, 2), {
     mode: 0o600,
+    flush: true,
   })
-  sync(temporary)
   const kept = `${path}.damaged-${nowMs}`
-  linkSync(path, kept)
-  renameSync(temporary, path)
-  sync(dirname(path))
+  await link(path, kept)
+  await rename(temporary, path)
+  const dir = await open(dirname(path))
+  await dir.sync().finally(() => dir.close())
   return kept
-}
-
-function sync(path: string): void {
-  const file = openSync(path, 'r')
-  try {
-    fsyncSync(file)
-  } finally {
-    closeSync(file)
-  }
 }

@@ -1,6 +1,6 @@
 // Protects the files that a newer version wrote, and that this one would otherwise replace after a
 // downgrade. None of them is needed to serve data, so each is renamed and begun again.
-import { readFileSync, renameSync } from 'node:fs'
+import { readFile, rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Log } from '../../common/log.ts'
 import { fileVersion, parseFile } from './peer-file.ts'
@@ -12,16 +12,16 @@ const replaceableFiles = ['scrubs.json', 'docker.json', 'trends.json']
  * one cannot read, to `NAME.vVERSION`. Call it before anything reads them. Failures are only
  * logged.
  */
-export function preserveNewerFiles(dir: string, log: Log): void {
-  for (const name of replaceableFiles) preserve(join(dir, name), log)
+export async function preserveNewerFiles(dir: string, log: Log): Promise<void> {
+  for (const name of replaceableFiles) await preserve(join(dir, name), log)
 }
 
-function preserve(path: string, log: Log): void {
+async function preserve(path: string, log: Log): Promise<void> {
   try {
-    const version = parseFile(readFileSync(path))?.version ?? 0
+    const version = parseFile(await readFile(path))?.version ?? 0
     if (version <= fileVersion) return
     const kept = `${path}.v${version}`
-    renameSync(path, kept)
+    await rename(path, kept)
     const next = 'to use its contents, move the file back after reinstalling that version'
     log.warn({ kept, next }, 'a file was written by a newer version, and has been set aside')
   } catch (thrown) {

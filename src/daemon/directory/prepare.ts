@@ -1,13 +1,16 @@
 // Prepares the peer directory for the daemon, and for each new data process.
 
-import { accessSync, chmodSync, constants, existsSync } from 'node:fs'
+import { constants } from 'node:fs'
+import { access, chmod } from 'node:fs/promises'
 import { availableParallelism } from 'node:os'
 import type { Config } from '../../common/config.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
 import { findGroup, setAccess } from '../../common/os/accounts.ts'
+import { exists } from '../../common/os/exists.ts'
 import { makeDir } from '../../common/os/make-dir.ts'
 import type { PeerPaths } from '../../common/paths.ts'
+import { removeGrants } from '../../disk/grants.ts'
 import { dataConfig, writeDataConfig } from '../data-process/config.ts'
 import { hasSurvivedCrash } from './crash-evidence.ts'
 import { preserveNewerFiles } from './newer-files.ts'
@@ -15,19 +18,19 @@ import { makeRoomForStart } from './system-disk.ts'
 import { discardUnusedKey } from './unused-key.ts'
 
 /** Creates the directories of a peer. @throws ShoalError `usage` if they are not writable. */
-export function makeDirectories(paths: PeerPaths): void {
+export async function makeDirectories(paths: PeerPaths): Promise<void> {
   try {
     // Other users must traverse the directory to reach the sockets, but may not read keys, state or
     // logs.
-    makeDir(paths.dir, 0o711)
-    for (const dir of [paths.run, paths.deviceDir, paths.logDir]) makeDir(dir)
-    chmodSync(paths.logDir, 0o700)
+    await makeDir(paths.dir, 0o711)
+    for (const dir of [paths.run, paths.deviceDir, paths.logDir]) await makeDir(dir)
+    await chmod(paths.logDir, 0o700)
     // The directories may already exist and belong to another user.
-    accessSync(paths.run, constants.W_OK)
+    await access(paths.run, constants.W_OK)
   } catch (thrown) {
     const { code = '', message } = thrown as NodeJS.ErrnoException
     // In another directory, a member would start without its identity.
-    const isDiskFault = ['EROFS', 'EIO', 'ENOSPC'].includes(code) && existsSync(paths.run)
+    const isDiskFault = ['EROFS', 'EIO', 'ENOSPC'].includes(code) && (await exists(paths.run))
     throw new ShoalError('usage', `cannot use ${paths.dir} as the peer directory`, {
       why: message,
       next: isDiskFault
@@ -43,8 +46,10 @@ export function makeDirectories(paths: PeerPaths): void {
  * it.
  */
 export async function prepareDataStart(config: Config, paths: PeerPaths, log: Log): Promise<void> {
-  makeRoomForStart(paths)
-  preserveNewerFiles(paths.dir, log)
+  await makeRoomForStart(paths)
+  await preserveNewerFiles(paths.dir, log)
+  // A daemon that was killed while it added a disk has left its grants.
+  await removeGrants(paths.grantDir)
   // A peer that cannot write its directory keeps the key that it has.
   await discardUnusedKey(paths).catch(err => log.warn({ err }, 'failed to renew the unused key'))
   const is_vouched_for = config['data.never_restored'] || (await hasSurvivedCrash(paths))
@@ -63,9 +68,13 @@ export async function findApiGroup(config: Config, log: Log): Promise<number | u
 }
 
 /** Opens the NBD socket to the API group. The data process creates it for the owner only. */
-export function shareNbdSocket(paths: PeerPaths, group: number | undefined, log: Log): void {
+export async function shareNbdSocket(
+  paths: PeerPaths,
+  group: number | undefined,
+  log: Log,
+): Promise<void> {
   try {
-    setAccess(paths.nbdSocket, group)
+    if (await exists(paths.nbdSocket)) await setAccess(paths.nbdSocket, group)
   } catch (err) {
     log.warn(
       { err },

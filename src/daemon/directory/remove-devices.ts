@@ -1,8 +1,9 @@
 // Removes the devices of a stopped peer at system shutdown. They would otherwise wait for the next
 // data process, and so would every program that scans block devices, such as LVM. The attachments
 // remain, so the devices return at the next start.
-import { closeSync, existsSync } from 'node:fs'
+
 import { ShoalError } from '../../common/errors.ts'
+import { exists } from '../../common/os/exists.ts'
 import type { PeerPaths } from '../../common/paths.ts'
 import { native } from '../../native.ts'
 import { DeviceLinks } from '../../ublk/links.ts'
@@ -51,7 +52,7 @@ export async function removeDevicesOffline(paths: PeerPaths, force: boolean): Pr
       next: 'stop using the devices, then add --force',
     })
   }
-  if (!existsSync(paths.deviceDir)) return []
-  const lock = lockDirectory(paths.dir)
-  return removeDevices(paths).finally(() => closeSync(lock))
+  if (!(await exists(paths.deviceDir))) return []
+  const lock = await lockDirectory(paths.dir)
+  return removeDevices(paths).finally(() => lock.close())
 }

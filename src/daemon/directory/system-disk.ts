@@ -1,8 +1,8 @@
 // Watches the system disk, which is the one that holds the peer directory
 // (docs/internals/processes.md). It proves a durable write every few
 // seconds, and its findings reach the other peers in this peer's report.
-import { constants, type StatsFs, statfsSync, statSync, truncateSync } from 'node:fs'
-import { stat, statfs, writeFile } from 'node:fs/promises'
+import { constants, type StatsFs } from 'node:fs'
+import { stat, statfs, truncate, writeFile } from 'node:fs/promises'
 import type { Clock } from '../../common/clock.ts'
 import { formatAge } from '../../common/duration.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
@@ -182,9 +182,9 @@ function figuresOf(space: StatsFs, reserveBytes: number): Omit<Probe, 'error'> {
 }
 
 /** Releases a part of the reserve if the file system is full, so that the files of a start can be written. */
-export function makeRoomForStart(paths: PeerPaths): void {
-  const reserveBytes = statSync(paths.reserve, { throwIfNoEntry: false })?.size ?? 0
+export async function makeRoomForStart(paths: PeerPaths): Promise<void> {
+  const reserveBytes = (await stat(paths.reserve).catch(() => null))?.size ?? 0
   if (reserveBytes === 0) return
-  if (figuresOf(statfsSync(paths.dir), 0).availableBytes >= writableBytesMin) return
-  truncateSync(paths.reserve, Math.max(0, reserveBytes - writableBytesMin))
+  if (figuresOf(await statfs(paths.dir), 0).availableBytes >= writableBytesMin) return
+  await truncate(paths.reserve, Math.max(0, reserveBytes - writableBytesMin))
 }

@@ -189,7 +189,7 @@ export class ContainerMounts {
     mount_options: options = [],
   }: DockerVolume): Promise<void> {
     const { mounter, file, mountDir } = this.#init
-    makeDir(mountDir, 0o700)
+    await makeDir(mountDir, 0o700)
     try {
       const dir = this.#dirOf(name)
       await mounter.mountWhenAvailable({ volume, id, dir, mkfs: fs, options, takeover: false })

@@ -70,7 +70,7 @@ export class BackupDevice {
     const lines = extents.map(
       ({ offset, size }) => `RW ${size / sectorBytes} FLAT "${image}" ${offset / sectorBytes}`,
     )
-    makeDir(this.#dir, 0o700)
+    await makeDir(this.#dir, 0o700)
     writeFileSync(filename, [...header, ...lines, ''].join('\n'))
     const size = extents.reduce((sum, one) => sum + one.size, 0)
     await this.#serve({ driver: 'vmdk', file: { driver: 'file', filename } }, size)

@@ -96,7 +96,7 @@ export class BackupMounter {
       })
     }
     if (earlier) await this.unmount(earlier)
-    makeMountPoint(dir)
+    await makeMountPoint(dir)
     const exported = await this.#api.call('backup_export.create', {
       body: { ...selector, mounted_at: dir },
     })
@@ -157,7 +157,7 @@ export class BackupMounter {
 async function mountExport(exported: Export, request: BackupMountRequest): Promise<BackupMount> {
   const { id, backup } = exported
   const { dir, options } = request
-  makeDir(join(stateRoot, id), 0o700)
+  await makeDir(join(stateRoot, id), 0o700)
   const begun = { id, backup, dir, partition: null, logical_volume: null, type: null }
   await replaceFile(recordPath(id), JSON.stringify(begun))
   const { image } = devicesOf(id)

@@ -32,7 +32,7 @@ export function acquireMount(
 ): Promise<void> {
   return withUsers(request.dir, async usersDir => {
     await mounter.mountWhenAvailable(request)
-    makeDir(usersDir)
+    await makeDir(usersDir)
     writePidFile(pidFileOf(usersDir, container), container.monitorPid)
   })
 }
@@ -48,7 +48,7 @@ export function releaseMount(
   container: LxcContainer,
 ): Promise<void> {
   return withUsers(dir, async usersDir => {
-    makeDir(usersDir)
+    await makeDir(usersDir)
     rmSync(pidFileOf(usersDir, container), { force: true })
     if (readdirSync(usersDir).some(name => readPidFile(join(usersDir, name)))) return
     rmSync(usersDir, { recursive: true })

@@ -223,7 +223,7 @@ export class Mounter implements VolumeMounter {
       })
     }
     const type = found?.type ?? (await this.#format(volume, { path, generation }, request.mkfs))
-    makeMountPoint(request.dir)
+    await makeMountPoint(request.dir)
     const dir = await canonicalDir(request.dir)
     const mountDevice = isSnapshotName(volume.name) ? mountSnapshot : fileSystems.mount
     const mount = () =>
@@ -486,9 +486,9 @@ function mountOptions({ options }: MountRequest, type: string): string[] {
 }
 
 /** Creates a directory unless it exists. @throws ShoalError `usage`. */
-export function makeMountPoint(dir: string): void {
+export async function makeMountPoint(dir: string): Promise<void> {
   try {
-    makeDir(resolve(dir))
+    await makeDir(resolve(dir))
   } catch (thrown) {
     throw new ShoalError('usage', `cannot create the directory ${dir}`, {
       why: (thrown as Error).message,

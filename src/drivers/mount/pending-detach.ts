@@ -16,7 +16,7 @@ export interface PendingDetach {
 
 /** Records the attachment behind the mount at `dir`, which must be a canonical path. */
 export async function setPendingDetach(dir: string, pending: PendingDetach): Promise<void> {
-  makeDir(recordDir)
+  await makeDir(recordDir)
   await writeFile(pathOf(dir), JSON.stringify(pending))
 }
 

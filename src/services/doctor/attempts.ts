@@ -1,8 +1,8 @@
 // Tries the operations that a peer depends on. Settings alone do not show whether they work: a
 // seccomp filter, a device cgroup, a read-only mount or a firewall can forbid any of them. Each
 // attempt yields the reason for its failure, or null.
+
 import { execFile } from 'node:child_process'
-import { existsSync } from 'node:fs'
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { createConnection } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -11,6 +11,7 @@ import { promisify } from 'node:util'
 import { sleep } from '../../common/clock.ts'
 import { dataProgram } from '../../common/data-program.ts'
 import { parseHostPort } from '../../common/host-port.ts'
+import { exists } from '../../common/os/exists.ts'
 import { isUblkLoaded, whyUblkFails } from '../../common/ublk-probe.ts'
 import type { DataConfig } from '../../data/protocol.ts'
 import type { ClusterState } from '../../data/state.ts'
@@ -70,7 +71,7 @@ export async function tryMachine(dir: string): Promise<Attempts> {
   const [ioUring, ublk, directory, confinement] = await Promise.all([
     startDataProcess().catch((thrown: Error) => ({ why: thrown.message, isRefused: false })),
     isUblkLoaded() ? whyUblkFails() : null,
-    reasonOf(writeDurably(nearestExisting(dir))),
+    reasonOf(nearestExisting(dir).then(writeDurably)),
     tryConfinement().catch(({ stderr, message }) => stderr?.trim().split('\n').at(-1) || message),
   ])
   return { ioUring, ublk, directory, confinement }
@@ -119,7 +120,7 @@ async function startDataProcess(): Promise<StartFailure | null> {
     ended.then(reason => {
       failure = reason
     })
-    while (failure === undefined && !existsSync(config.control_socket)) await sleep(pollMs)
+    while (failure === undefined && !(await exists(config.control_socket))) await sleep(pollMs)
     if (failure !== undefined) return failure
     running.child.kill('SIGKILL')
     await ended

@@ -4,8 +4,10 @@
 
 import { type ShoalError, toShoalError } from '../../common/errors.ts'
 import { layersOf } from '../../common/os/device-stack.ts'
-import { startDaemonCommand } from '../../common/os/start-daemon.ts'
+import { exists } from '../../common/os/exists.ts'
+import { deletedSocketAdvice, startDaemonCommand } from '../../common/os/start-daemon.ts'
 import { statDisk } from '../../common/os/unresponsive.ts'
+import { peerPaths } from '../../common/paths.ts'
 import type { DataPort } from '../../data/client.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { allServices } from '../../state/exports/services.ts'
@@ -26,7 +28,7 @@ export interface DoctorInit {
   dir: string
   config: { 'data.confine': boolean }
   /** `error` says why the daemon would not start with its settings as they are now. */
-  settings: { show: () => { error: string | null } }
+  settings: { show: () => Promise<{ error: string | null }> }
   /** Returns this peer's ID, or null if it belongs to no cluster. */
   selfId: () => number | null
   /** `addressWarning` says why other hosts cannot use this peer's fallback addresses. */
@@ -41,11 +43,11 @@ export interface DoctorInit {
  * @throws ShoalError if the data process cannot supply the cluster state.
  */
 export async function runDoctor(init: DoctorInit): Promise<Check[]> {
-  const machine = readMachine(init.dir)
+  const machine = await readMachine(init.dir)
   const checks = machineChecks(machine, await tryMachine(init.dir), init.config['data.confine'])
   const warning = init.self.addressWarning
   if (warning) checks.push(finding('warn', 'network', warning, 'see net.listen in shoal.toml(5)'))
-  const { error } = init.settings.show()
+  const { error } = await init.settings.show()
   if (error !== null) {
     const message = `the daemon would not start again: ${error}`
     checks.push(finding('error', 'settings', message, 'correct the file; see shoal.toml(5)'))
@@ -66,9 +68,11 @@ export async function runDoctor(init: DoctorInit): Promise<Check[]> {
  * Checks only the machine, and reports the missing daemon as an error. `dir` is the peer directory.
  */
 export async function runMachineChecks(dir: string): Promise<Check[]> {
-  const next = `start it: ${startDaemonCommand()}`
+  const { apiSocket } = peerPaths(dir)
+  const wait = (await exists(apiSocket)) ? null : deletedSocketAdvice(apiSocket)
+  const next = wait ?? `start it: ${startDaemonCommand()}`
   const daemon = finding('error', 'daemon', 'no daemon is responding', next)
-  return sortBySeverity([daemon, ...machineChecks(readMachine(dir), await tryMachine(dir))])
+  return sortBySeverity([daemon, ...machineChecks(await readMachine(dir), await tryMachine(dir))])
 }
 
 /** Returns a finding if the data process does not respond. Its last log line is often the cause. */
@@ -125,7 +129,7 @@ async function runClusterChecks(init: DoctorInit, self: number): Promise<Check[]
     ...clusterChecks(facts),
     ...secretChecks(state, self, dir),
     ...signInChecks(await init.signIn.findProblems()),
-    ...serviceChecks(allServices(state), self),
+    ...(await serviceChecks(allServices(state), self)),
   ]
 }
 

@@ -1,8 +1,11 @@
 // Collects the properties of this machine that Shoal depends on, mostly from /proc and /sys.
 // machine-checks.ts evaluates them.
-import { existsSync, readFileSync, readlinkSync, statfsSync } from 'node:fs'
+
+import { existsSync, readFileSync, readlinkSync } from 'node:fs'
+import { readFile, statfs } from 'node:fs/promises'
 import { release, totalmem } from 'node:os'
 import { dirname, join } from 'node:path'
+import { exists } from '../../common/os/exists.ts'
 import { detectHypervisor } from '../../common/os/hypervisor.ts'
 import { parseMountTable } from '../../filesystems/mount-table.ts'
 
@@ -40,7 +43,7 @@ export interface Directory {
 }
 
 /** Reads the machine's properties. The peer directory `dir` need not exist yet. */
-export function readMachine(dir: string): Machine {
+export async function readMachine(dir: string): Promise<Machine> {
   const kernel = release()
   const group = read('/proc/self/cgroup')?.match(/^0::(\/.*)$/m)?.[1]
   const groupFile = (name: string) =>
@@ -50,26 +53,26 @@ export function readMachine(dir: string): Machine {
     isRoot: process.getuid?.() === 0,
     hypervisor: detectHypervisor(),
     ioUringDisabled: parseCount(read('/proc/sys/kernel/io_uring_disabled')),
-    hasUblk: existsSync('/dev/ublk-control') || hasModule(kernel, 'ublk_drv'),
-    hasNbd: existsSync('/sys/module/nbd') || hasModule(kernel, 'nbd'),
+    hasUblk: existsSync('/dev/ublk-control') || (await hasModule(kernel, 'ublk_drv')),
+    hasNbd: existsSync('/sys/module/nbd') || (await hasModule(kernel, 'nbd')),
     swapCount: Math.max(0, (read('/proc/swaps') ?? '').trim().split('\n').length - 1),
     swapMaxBytes: groupFile('memory.swap.max'),
     memoryBytes: Math.min(totalmem(), groupFile('memory.max') ?? Number.POSITIVE_INFINITY),
     openFilesMax: readOpenFileLimit(),
-    dir: statDirectory(dir),
+    dir: await statDirectory(dir),
     isolatedMounts: findIsolatedMounts(),
   }
 }
 
 /** Describes the file system of the directory, or of its nearest existing ancestor. */
-function statDirectory(wanted: string): Directory {
-  const { type, bavail, bsize } = statfsSync(nearestExisting(wanted))
+async function statDirectory(wanted: string): Promise<Directory> {
+  const { type, bavail, bsize } = await statfs(await nearestExisting(wanted))
   return { path: wanted, fileSystem: type, freeBytes: bavail * bsize }
 }
 
 /** Returns `path` if it exists, and otherwise its nearest ancestor that does. */
-export function nearestExisting(path: string): string {
-  return existsSync(path) || dirname(path) === path ? path : nearestExisting(dirname(path))
+export async function nearestExisting(path: string): Promise<string> {
+  return (await exists(path)) || dirname(path) === path ? path : nearestExisting(dirname(path))
 }
 
 /** Finds the mounts of ublk and nbd devices that an unmount on the host would not end. */
@@ -92,9 +95,10 @@ function readLink(path: string): string | null {
   }
 }
 
-function hasModule(kernel: string, name: string): boolean {
+async function hasModule(kernel: string, name: string): Promise<boolean> {
   const lists = ['modules.dep', 'modules.builtin'].map(file => `/lib/modules/${kernel}/${file}`)
-  return lists.some(path => new RegExp(`/${name}\\.ko`).test(read(path) ?? ''))
+  const texts = await Promise.all(lists.map(path => readFile(path, 'utf8').catch(() => '')))
+  return texts.some(text => text.includes(`/${name}.ko`))
 }
 
 function readOpenFileLimit(): number {

@@ -3,12 +3,19 @@
 // because nothing that they describe survives a boot. The exception is a unit's gate, which has a copy.
 
 import { createHash } from 'node:crypto'
-import { existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
-import { makeDir } from '../../common/os/make-dir.ts'
 import type { PeerPaths } from '../../common/paths.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, HostRecord, NvmeTransport } from '../../data/state.ts'
@@ -145,7 +152,7 @@ export class LocalServices {
     const { paths, devices, holdMs, clock } = this.#init
     const dir = this.#dir('services', service)
     if (process.getuid?.() === 0) {
-      makeDir(dir)
+      mkdirSync(dir, { recursive: true, mode: 0o755 })
       writeFileSync(join(dir, `${recordFile}.new`), JSON.stringify(service))
       renameSync(join(dir, `${recordFile}.new`), join(dir, recordFile))
     }

@@ -1,17 +1,19 @@
 // The programs, libraries and kernel modules that each kind of service needs. A candidate reports
 // what it lacks, and `shoal doctor` lists it.
-import { spawnSync } from 'node:child_process'
-import { existsSync, readFileSync, statSync } from 'node:fs'
+
+import { existsSync } from 'node:fs'
+import { readFile, stat } from 'node:fs/promises'
 import { machine, release } from 'node:os'
 import { join } from 'node:path'
 import { findInPath, isInPath } from '../../common/os/program-path.ts'
+import { runBounded } from '../../common/os/unresponsive.ts'
 
 /** What can be required: a protocol of a share, a transport of NVMe, a kind of workload or of address. */
 export type Feature = 'nfs' | 'smb' | 'tcp' | 'rdma' | 'unit' | 'domain' | 'ipv4' | 'ipv6'
 
 interface Need {
   name: string
-  isPresent: () => boolean
+  isPresent: () => Promise<boolean> | boolean
   /** The Debian package that has it; absent for a part of the kernel. */
   debianPackage?: string
 }
@@ -39,14 +41,14 @@ let knownArping = ''
  * Returns whether `arping` is that of iputils. Debian's package `arping` has another program of that name,
  * in which `-D` only prints dots, and the exit status has the opposite meaning.
  */
-function hasIputilsArping(): boolean {
+async function hasIputilsArping(): Promise<boolean> {
   const path = findInPath('arping')
-  const file = path && statSync(path, { throwIfNoEntry: false })
+  const file = path && (await stat(path).catch(() => null))
   if (!file) return false
   const identity = `${path} ${file.ino} ${file.ctimeMs}`
   if (identity === knownArping) return true
-  const { stdout } = spawnSync(path, ['-V'], { encoding: 'utf8', timeout: 10_000 })
-  if (stdout?.includes('iputils')) knownArping = identity
+  const ending = await runBounded(path, ['-V'], 10_000)
+  if (typeof ending === 'object' && ending.stdout.includes('iputils')) knownArping = identity
   return identity === knownArping
 }
 
@@ -55,13 +57,14 @@ function library(name: string, debianPackage: string): Need {
 }
 
 function kernelModule(name: string): Need {
-  const isListed = (file: string) => {
-    const path = join('/lib/modules', release(), file)
-    return existsSync(path) && readFileSync(path, 'utf8').includes(`/${name}.ko`)
+  const isListed = async (file: string) => {
+    const list = await readFile(join('/lib/modules', release(), file), 'utf8').catch(() => '')
+    return list.includes(`/${name}.ko`)
   }
-  const isPresent = () =>
+  const isPresent = async () =>
     existsSync(`/sys/module/${name.replaceAll('-', '_')}`) ||
-    ['modules.builtin', 'modules.dep'].some(isListed)
+    (await isListed('modules.builtin')) ||
+    isListed('modules.dep')
   return { name: `the kernel module ${name}`, isPresent }
 }
 
@@ -100,9 +103,12 @@ const needs: Record<Feature, Need[]> = {
 }
 
 /** Returns what this machine lacks for the features and the remedy, or null if it has everything. */
-export function missingFor(features: readonly Feature[]): { what: string; next: string } | null {
+export async function missingFor(
+  features: readonly Feature[],
+): Promise<{ what: string; next: string } | null> {
   const all = new Set(features.flatMap(feature => needs[feature]))
-  const missing = [...all].filter(need => !need.isPresent())
+  const missing: Need[] = []
+  for (const need of all) if (!(await need.isPresent())) missing.push(need)
   if (missing.length === 0) return null
   const packages = missing.flatMap(need => need.debianPackage ?? [])
   const steps = [
@@ -116,8 +122,8 @@ export function missingFor(features: readonly Feature[]): { what: string; next: 
  * Returns a sentence that says why this machine cannot provide `features`, or null if it can. The
  * daemon must also run as root.
  */
-export function whyUnsupported(features: readonly Feature[]): string | null {
-  const missing = missingFor(features)
+export async function whyUnsupported(features: readonly Feature[]): Promise<string | null> {
+  const missing = await missingFor(features)
   if (missing) return `it lacks ${missing.what}; ${missing.next}`
   return process.getuid?.() === 0 ? null : 'its daemon does not run as root'
 }

@@ -56,7 +56,7 @@ export class Probes {
     await Promise.race([caches.idle(), sleep(answerMs, AbortSignal.timeout(answerMs))])
     const disks = await cluster.data.request('disk.list', {})
     const logged = disks.filter(disk => disk.stats.log_device_bytes).map(disk => disk.disk_id)
-    const { kernel, memoryBytes, hypervisor } = readMachine(paths.dir)
+    const { kernel, memoryBytes, hypervisor } = await readMachine(paths.dir)
     return {
       kernel,
       processor: cpus()[0]?.model ?? '',

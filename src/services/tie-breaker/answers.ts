@@ -1,6 +1,6 @@
 // The answers that the tie-breaker has given this peer, in its file `tie-break.json`. A storage that is restored
 // from a snapshot forgets its records, and would then let the loser win too (docs/internals/tie-breaker.md).
-import { readFileSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
 import { ShoalError } from '../../common/errors.ts'
 import { replaceFile } from '../../common/os/replace-file.ts'
 import { withReserve } from '../../common/os/reserve.ts'
@@ -38,14 +38,14 @@ export class Answers {
   }
 
   /** Returns the answers of one storage, oldest first. */
-  of(id: string): Answer[] {
-    return this.#read().filter(answer => answer.id === id)
+  async of(id: string): Promise<Answer[]> {
+    return (await this.#read()).filter(answer => answer.id === id)
   }
 
   /** Stores an answer durably. */
   add(answer: Answer): Promise<void> {
-    const write = () => {
-      const others = this.of(answer.id).filter(one => one.generation !== answer.generation)
+    const write = async () => {
+      const others = (await this.of(answer.id)).filter(one => one.generation !== answer.generation)
       const answers = [...others, answer].slice(-answersMax)
       const text = `${JSON.stringify({ version: 1, answers })}\n`
       return withReserve(this.#reserve, () => replaceFile(this.#path, text))
@@ -54,9 +54,9 @@ export class Answers {
     return this.#written
   }
 
-  #read(): Answer[] {
+  async #read(): Promise<Answer[]> {
     try {
-      const { version, answers } = JSON.parse(readFileSync(this.#path, 'utf8'))
+      const { version, answers } = JSON.parse(await readFile(this.#path, 'utf8'))
       if (version === 1 && Array.isArray(answers)) return answers
     } catch (thrown) {
       if ((thrown as NodeJS.ErrnoException).code === 'ENOENT') return []

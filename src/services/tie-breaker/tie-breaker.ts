@@ -169,7 +169,7 @@ export class TieBreaker {
     generation: number,
     self: number,
   ): Promise<number> {
-    const known = this.#answers.of(storage.id).find(one => one.generation === generation)
+    const known = (await this.#answers.of(storage.id)).find(one => one.generation === generation)
     if (known && known.winner !== self) return known.winner
     const unsafe = this.#unsafeCheck(state, storage)
     if (unsafe) throw new ShoalError('refused', unsafe.error!)
@@ -297,7 +297,7 @@ export class TieBreaker {
     try {
       await records.recordIncarnation(state.incarnation, this.#context.selfId()!)
       if (is_open) await records.recordOpened(generation)
-      for (const answer of this.#answers.of(storage.id))
+      for (const answer of await this.#answers.of(storage.id))
         if (await records.repair(answer.generation, answer.winner))
           this.#reportRepair(answer.generation)
       await records.rehearse()

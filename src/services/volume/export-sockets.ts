@@ -1,12 +1,13 @@
 // Names the Unix sockets of this peer's exports, waits until the data process serves them, and opens them
 // to their users.
 
-import { existsSync, statSync } from 'node:fs'
+import { stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { poll } from '../../common/clock.ts'
 import { coalesce } from '../../common/coalesce.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { MachineFinding } from '../../common/machine-finding.ts'
+import { exists } from '../../common/os/exists.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, ExportRecord, VolumeRecord } from '../../data/state.ts'
 import { hasUnsettledRecovery } from '../../state/documents/recovered-access.ts'
@@ -118,7 +119,7 @@ export class ExportSockets {
 
   /** Opens the socket of a new export to its user. @throws ShoalError `io`. */
   async share(socket: string, volume: number): Promise<void> {
-    if (existsSync(socket)) return this.#init.users.share(socket, volume)
+    if (await exists(socket)) return this.#init.users.share(socket, volume)
     throw new ShoalError('io', `the export exists, but ${socket} could not be opened`, {
       next: "check the data process's log",
     })
@@ -136,8 +137,9 @@ export class ExportSockets {
     const nameOf = (id: number) =>
       (volumeWithId(state, id) ?? state.readers.find(one => one.id === id))?.name
     await this.#init.users.review([...new Set(own.map(one => one.volume))], nameOf)
-    for (const record of own.filter(one => existsSync(socketOf(one)!)))
-      await this.#init.users.share(socketOf(record)!, record.volume)
+    for (const record of own)
+      if (await exists(socketOf(record)!))
+        await this.#init.users.share(socketOf(record)!, record.volume)
   }
 
   /**
@@ -175,9 +177,13 @@ export class ExportSockets {
   async untilListening(volumes: ReadonlySet<number>): Promise<void> {
     const { exports } = await this.#cluster.state()
     const own = exports.filter(one => volumes.has(one.volume) && this.#hasOwnSocket(one))
-    const missing = () => own.map(one => socketOf(one)!).filter(path => !isSocket(path))
-    await poll(listenTimeoutMs, listenPollMs, () => missing().length === 0 || undefined)
-    const [path, ...others] = missing()
+    let missing = own.map(one => socketOf(one)!)
+    await poll(listenTimeoutMs, listenPollMs, async () => {
+      const areOpen = await Promise.all(missing.map(isSocket))
+      missing = missing.filter((_, at) => !areOpen[at])
+      return missing.length === 0 || undefined
+    })
+    const [path, ...others] = missing
     if (path === undefined) return
     const more = others.length > 0 ? `, and ${others.length} more` : ''
     throw new ShoalError(
@@ -203,6 +209,6 @@ export function lastingExports(state: ClusterState, volume: number): ExportRecor
   return state.exports.filter(one => one.volume === volume && !isTransferExport(one))
 }
 
-function isSocket(path: string): boolean {
-  return existsSync(path) && statSync(path).isSocket()
+async function isSocket(path: string): Promise<boolean> {
+  return (await stat(path).catch(() => null))?.isSocket() ?? false
 }

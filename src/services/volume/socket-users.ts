@@ -1,7 +1,7 @@
 // Decides which local user may open the socket of an export, besides the administrators. The choice is made
 // when the export is created, and kept in the peer directory, because user IDs are local. `Exports` and the
 // exports of backups call it.
-import { chownSync, readFileSync, statSync } from 'node:fs'
+import { chown, readFile, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { coalesce } from '../../common/coalesce.ts'
 import type { Config } from '../../common/config.ts'
@@ -19,6 +19,7 @@ export class SocketUsers {
   readonly #groupName: string
   readonly #apiGroupName: string
   #grants: Map<number, Grant> | undefined
+  #loading: Promise<Map<number, Grant>> | undefined
   #findings: MachineFinding[] = []
   #groups: Promise<(number | undefined)[]> | undefined
   readonly #members = coalesce(() => usersInGroup(this.#groupName))
@@ -89,13 +90,17 @@ export class SocketUsers {
     return members.length === 1 ? members[0]! : null
   }
 
+  #load(exported: number[]): Promise<Map<number, Grant>> {
+    this.#loading ??= this.#read(exported)
+    return this.#loading
+  }
+
   /** Without the file, the existing exports are those of an earlier release. */
-  async #load(exported: number[]): Promise<Map<number, Grant>> {
-    if (this.#grants) return this.#grants
-    this.#grants = new Map()
+  async #read(exported: number[]): Promise<Map<number, Grant>> {
     try {
-      this.#grants = new Map(JSON.parse(readFileSync(this.#path, 'utf8')).grants)
+      this.#grants = new Map(JSON.parse(await readFile(this.#path, 'utf8')).grants)
     } catch (thrown) {
+      this.#grants = new Map()
       if ((thrown as NodeJS.ErrnoException).code === 'ENOENT')
         for (const volume of exported) this.#grants.set(volume, 'group')
       await this.#save()
@@ -108,13 +113,13 @@ export class SocketUsers {
     this.#groups ??= Promise.all([this.#groupName, this.#apiGroupName].map(findGroup))
     const [exportGroup, apiGroup] = await this.#groups
     // The directory is created for the daemon's user only.
-    setMode(dirname(path), 0o711)
+    await setMode(dirname(path), 0o711)
     const self = process.getuid!()
     // Only root can give a file to another user. Any other daemon reaches its default user by the group.
     const usesGroup = grant === 'group' || (self !== 0 && grant !== null && grant !== self)
     const owner = typeof grant === 'number' ? grant : self
-    if (self === 0 && statSync(path).uid !== owner) chownSync(path, owner, -1)
-    setAccess(path, usesGroup ? (exportGroup ?? apiGroup) : apiGroup)
+    if (self === 0 && (await stat(path)).uid !== owner) await chown(path, owner, -1)
+    await setAccess(path, usesGroup ? (exportGroup ?? apiGroup) : apiGroup)
   }
 }
 

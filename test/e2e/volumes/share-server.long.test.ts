@@ -165,14 +165,14 @@ test('Samba has failed if it rejects a value at a reload', () =>
     assert.match(JSON.stringify(await health()), /has not loaded the share: .*maybe/)
   }))
 
-test('the other program with the name arping does not count', () => {
-  assert.is(missingFor(['ipv4']), null)
+test('the other program with the name arping does not count', async () => {
+  assert.is(await missingFor(['ipv4']), null)
   const { PATH } = process.env
   process.env.PATH = `${otherArping}/usr/sbin:${PATH}`
   process.env.LD_LIBRARY_PATH = `${otherArping}/usr/lib/${machine()}-linux-gnu`
   try {
     assert.match(spawnSync('arping', ['-h'], { encoding: 'utf8' }).stdout, 'Habets')
-    assert.is(missingFor(['ipv4'])?.next, 'install iputils-arping')
+    assert.is((await missingFor(['ipv4']))?.next, 'install iputils-arping')
   } finally {
     Object.assign(process.env, { PATH, LD_LIBRARY_PATH: '' })
   }

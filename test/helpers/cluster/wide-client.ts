@@ -44,7 +44,7 @@ export class WideClient {
     const [data_port = 0, gossip_port = 0] = await findFreePorts(2, systemRandom)
     const { dir, config } = this.#paths
     const settings = peerSettings({ name: 'wide', id: null, dir, data_port, gossip_port })
-    makeDir(dir)
+    await makeDir(dir)
     writeFileSync(
       config,
       settings.replace('io_threads = 1', `io_threads = ${this.#volumes.length}`),

@@ -54,6 +54,8 @@ export function installSandbox(): void {
   replace(systemRandom, 'fraction', process => process.random.fraction())
   replace(files, 'open', async (_, path: string) => openKeyFile(path))
   replace(files, 'readFile', async (_, path: string) => readKernelFile(path))
+  for (const name of ['access', 'readdir', 'stat'] as const)
+    replace(files, name, (_, path: string) => Promise.reject(missingError(path)))
   replace(os, 'networkInterfaces', () => ({}))
   remember(crypto, 'hkdfSync', (...args) => args.map(textOf).join())
   remember(crypto, 'createPrivateKey', input => textOf((input as { key: Buffer }).key))

@@ -7,7 +7,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { createLog, type Log } from '../../../src/common/log.ts'
 import { seededRandom } from '../../../src/common/random.ts'
-import { diskListFault, diskListFindings } from '../../../src/daemon/directory/disk-list.ts'
+import { DiskListWatch, diskListFault } from '../../../src/daemon/directory/disk-list.ts'
 import { DiskListRepair } from '../../../src/daemon/directory/disk-list-repair.ts'
 import { preserveNewerFiles } from '../../../src/daemon/directory/newer-files.ts'
 import type { DataPort } from '../../../src/data/client.ts'
@@ -18,6 +18,12 @@ import { addDisk, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
 
 const list = suite('disk list')
+
+async function findingsOf(dir: string) {
+  const watch = new DiskListWatch(dir)
+  await watch.check()
+  return watch.findings()
+}
 let dir: string
 list.before.each(() => {
   dir = mkdtempSync(join(tmpdir(), 'shoal-list-'))
@@ -71,7 +77,7 @@ const corruptContents = [
 list('a corrupt list is preserved and rebuilt from the cluster state', async () => {
   for (const [at, contents] of corruptContents.entries()) {
     writeFileSync(path(), contents)
-    assert.is(diskListFindings(dir)[0]?.health, 'error', contents)
+    assert.is((await findingsOf(dir))[0]?.health, 'error', contents)
     const { run, codes } = thirdPeer()
     await run()
     assert.equal(codes(), ['disk_list_unread', 'disk_list_made_anew'])
@@ -113,7 +119,7 @@ list('a list of a newer version is left alone, and its disks are marked down', a
   assert.equal(codes(), ['disk_list_unread', 'set_disk', 'set_disk'])
   assert.is(readFileSync(path(), 'utf8'), newer)
   assert.equal(kept(), [])
-  const [finding] = diskListFindings(dir)
+  const [finding] = await findingsOf(dir)
   assert.match(finding!.message, `${path()}: it was written by a newer version`)
   assert.match(finding!.next, 'reinstall that version')
 })
@@ -122,29 +128,29 @@ list('a valid or absent list causes no action', async () => {
   const { run, codes } = thirdPeer()
   await run()
   writeFileSync(path(), '{"version":1,"disks":[{"disk_id":3,"path":"/dev/sdb"}]}')
-  assert.is(diskListFault(dir), null)
+  assert.is(await diskListFault(dir), null)
   await run()
   assert.equal(codes(), [])
 })
 
-list('a replaceable file of a newer version is renamed, with one warning', () => {
+list('a replaceable file of a newer version is renamed, with one warning', async () => {
   const warnings: string[] = []
   const log = { warn: (_: object, text: string) => warnings.push(text) } as unknown as Log
   const scrubs = join(dir, 'scrubs.json')
-  preserveNewerFiles(dir, log)
+  await preserveNewerFiles(dir, log)
   for (const text of ['{"version":1,"disks":[]}', 'x']) {
     writeFileSync(scrubs, text)
-    preserveNewerFiles(dir, log)
+    await preserveNewerFiles(dir, log)
     assert.is(readFileSync(scrubs, 'utf8'), text, 'the file is left to the data process')
   }
   writeFileSync(scrubs, '{"version":2,"pools":[]}')
-  preserveNewerFiles(dir, log)
-  preserveNewerFiles(dir, log)
+  await preserveNewerFiles(dir, log)
+  await preserveNewerFiles(dir, log)
   assert.equal(readdirSync(dir), ['scrubs.json.v2'])
   assert.is(readFileSync(`${scrubs}.v2`, 'utf8'), '{"version":2,"pools":[]}')
   assert.is(warnings.length, 1)
   for (const name of ['docker.json', 'trends.json']) writeFileSync(join(dir, name), '{"version":3}')
-  preserveNewerFiles(dir, log)
+  await preserveNewerFiles(dir, log)
   assert.equal(readdirSync(dir), ['docker.json.v3', 'scrubs.json.v2', 'trends.json.v3'])
 })
 

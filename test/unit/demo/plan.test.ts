@@ -1,4 +1,5 @@
 // Tests the planning of a demo and the validation of its directory.
+import { rejects } from 'node:assert/strict'
 import {
   chmodSync,
   existsSync,
@@ -154,8 +155,8 @@ demo('a directory that other users can write to is rejected before it is used', 
   for (const mode of [0o757, 0o775]) {
     chmodSync(open, mode)
     const attempts = [demoUp(wanted, () => undefined), demoDown(open, false), demoStatus(open)]
-    for (const attempt of attempts)
-      assert.match((await failure(attempt, 'denied')).why ?? '', 'writable by other users')
+    for (const { why } of await Promise.all(attempts.map(one => failure(one, 'denied'))))
+      assert.match(why ?? '', 'writable by other users')
   }
   assert.equal(readdirSync(open), ['demo.json'])
   chmodSync(open, 0o700)
@@ -174,15 +175,15 @@ demo('a directory or symbolic link owned by another user is rejected', async () 
     for (const path of [theirs, link]) lchownSync(path, 1, 1)
   }
   for (const dir of isRoot ? [theirs, link] : [theirs]) {
-    assert.throws(() => makeDemoDir(dir), /as the demo directory/)
+    await rejects(makeDemoDir(dir), /as the demo directory/)
     assert.match((await failure(demoStatus(dir), 'denied')).why ?? '', 'belongs to another user')
   }
 })
 
-demo('a regular file is rejected as the demo directory', () => {
+demo('a regular file is rejected as the demo directory', async () => {
   const file = join(mkdtempSync(join(tmpdir(), 'shoal-demo-')), 'file')
   writeFileSync(file, '')
-  assert.throws(() => makeDemoDir(file), /cannot use .* as the demo directory/)
+  await rejects(makeDemoDir(file), /cannot use .* as the demo directory/)
   assert.is(readDemo(file), undefined)
 })
 

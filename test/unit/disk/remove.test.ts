@@ -38,8 +38,8 @@ function disksOf(state: ClusterState, self: number, ...failed: number[]): Disks 
     seen: async () => ({ self, isPeerUnreachable: () => false, storeState }),
     maxReplicasWithout,
     selfId: () => self,
-    listFault: () => null,
-    listedAt: () => undefined,
+    listFault: async () => null,
+    listedAt: async () => undefined,
     failTask: () => undefined,
   })
 }

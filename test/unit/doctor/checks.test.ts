@@ -136,8 +136,8 @@ doctor('reports unsuitable memory budgets, disks and addresses', () => {
   assert.equal(names(clusterFindings(loopback)), ['error addresses'])
 })
 
-doctor('this machine can be read, and results are sorted by severity', () => {
-  const machine = readMachine('/var/lib/shoal/not/there/yet')
+doctor('this machine can be read, and results are sorted by severity', async () => {
+  const machine = await readMachine('/var/lib/shoal/not/there/yet')
   assert.ok(machine.memoryBytes > 2 ** 20 && machine.dir.freeBytes > 0)
   const order = sortBySeverity(
     machineChecks({ ...healthy, swapCount: 1 }, { ...succeeded, directory: 'EROFS' }),

@@ -185,7 +185,7 @@ test('an SMB share of an earlier release is noted until the operator decides on 
   assert.equal([codes(), codes(true), codes(false)], [['share_unencrypted'], [], []])
 })
 
-test('health and doctor name what is wrong', () => {
+test('health and doctor name what is wrong', async () => {
   const state = served()
   const codes = () => serviceFindings(state).map(one => one.code)
   assert.equal(codes(), [])
@@ -195,7 +195,10 @@ test('health and doctor name what is wrong', () => {
   assert.equal(codes(), ['service_down'])
   disable(state)
   assert.equal(codes(), ['service_disabled'])
-  const checks = serviceChecks(sharesOf(state), 1, () => ({ what: 'arping', next: 'install it' }))
+  const checks = await serviceChecks(sharesOf(state), 1, async () => ({
+    what: 'arping',
+    next: 'install it',
+  }))
   assert.equal(
     checks.map(one => one.result),
     ['error', 'ok', 'ok', 'ok'],

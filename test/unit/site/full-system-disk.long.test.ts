@@ -20,7 +20,7 @@ test('the answer is stored in the space of the reserve', async () => {
     const answers = new Answers(join(dir, 'tie-break.json'), join(dir, 'reserve'))
     const answer = { id: 'a', generation: 1, winner: 2 }
     await answers.add(answer)
-    assert.equal(answers.of('a'), [answer])
+    assert.equal(await answers.of('a'), [answer])
   } finally {
     execFileSync('umount', [dir])
     rmSync(dir, { recursive: true })

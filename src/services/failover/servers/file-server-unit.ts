@@ -1,16 +1,11 @@
 // The unit that runs NFS-Ganesha or Samba for one share (docs/internals/failover.md, rule S7). The share's guard
 // starts and kills it. This module writes its files, and finds its process and its log.
-import {
-  closeSync,
-  existsSync,
-  openSync,
-  readFileSync,
-  readSync,
-  renameSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs'
+
+import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { open, rename, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { exists } from '../../../common/os/exists.ts'
+import { readLastLine } from '../../../common/os/last-line.ts'
 import { makeDir } from '../../../common/os/make-dir.ts'
 import {
   isAlive,
@@ -74,11 +69,11 @@ export class FileServerUnit {
   }
 
   /** Writes the files for the next start. The log of the previous server is kept with the suffix `.1`. */
-  install(launch: Launch): void {
-    for (const dir of launch.dirs) makeDir(join(this.#runDir, dir))
+  async install(launch: Launch): Promise<void> {
+    for (const dir of launch.dirs) await makeDir(join(this.#runDir, dir))
     this.#writeFiles(launch)
-    if (existsSync(this.#logPath)) renameSync(this.#logPath, `${this.#logPath}.1`)
-    writeFileSync(this.#logPath, '', { mode: 0o600 })
+    if (await exists(this.#logPath)) await rename(this.#logPath, `${this.#logPath}.1`)
+    await writeFile(this.#logPath, '', { mode: 0o600 })
     this.#searchedBytes = 0
     const env = Object.entries({ PATH: process.env.PATH, ...launch.env }).map(one => one.join('='))
     const command = ['env', '-i', ...env, ...launch.command].map(shellQuote).join(' ')
@@ -99,8 +94,8 @@ export class FileServerUnit {
   }
 
   /** Returns the last line of the log and its path, for an error message. */
-  lastWords(): string {
-    const line = this.#readLog().trimEnd().split('\n').at(-1)!
+  async lastWords(): Promise<string> {
+    const line = await readLastLine(this.#logPath)
     return `${line.trim().slice(-120)} (${this.#logPath})`
   }
 
@@ -108,27 +103,19 @@ export class FileServerUnit {
    * Returns the first match of `pattern` and the log's path, or null. It searches only the lines that the
    * server has logged since the last call.
    */
-  newWords(pattern: RegExp): string | null {
-    const size = statSync(this.#logPath, { throwIfNoEntry: false })?.size ?? 0
+  async newWords(pattern: RegExp): Promise<string | null> {
+    const size = (await stat(this.#logPath).catch(() => null))?.size ?? 0
     // A log that has shrunk was truncated by its rotation.
     if (size < this.#searchedBytes) this.#searchedBytes = 0
     if (size === this.#searchedBytes) return null
     const bytes = Buffer.alloc(Math.min(size - this.#searchedBytes, searchBytesMax))
-    const file = openSync(this.#logPath, 'r')
-    try {
-      readSync(file, bytes, { position: this.#searchedBytes })
-    } finally {
-      closeSync(file)
-    }
+    const file = await open(this.#logPath)
+    await file.read(bytes, { position: this.#searchedBytes }).finally(() => file.close())
     const linesEnd = bytes.lastIndexOf('\n') + 1
     const isOneLongLine = linesEnd === 0 && bytes.length === searchBytesMax
     this.#searchedBytes += isOneLongLine ? bytes.length : linesEnd
     const found = pattern.exec(bytes.toString('utf8', 0, linesEnd))
     return found ? `${found[0].trim().slice(0, 120)} (${this.#logPath})` : null
-  }
-
-  #readLog(): string {
-    return existsSync(this.#logPath) ? readFileSync(this.#logPath, 'utf8') : ''
   }
 
   /** No process has the ID 0, which stands for a server that has exited at once. */

@@ -80,7 +80,7 @@ export class FloatingAddress {
 
   /** Returns why this machine cannot take the address, or null. */
   async whyUnfit(): Promise<string | null> {
-    const missing = whyUnsupported([this.#family.name])
+    const missing = await whyUnsupported([this.#family.name])
     if (missing !== null) return missing
     if (this.#fixedAddresses().some(one => one.host === this.host))
       return `${this.host} is one of its own addresses; choose an unused one`

@@ -52,7 +52,7 @@ export class NvmeServer implements Server {
 
   async whyUnfit(): Promise<string | null> {
     const { transports } = this.#init
-    const fault = whyUnsupported(transports)
+    const fault = await whyUnsupported(transports)
     if (fault !== null) return fault
     const absent = transports.filter(one => !existsSync(`/sys/module/nvmet_${one}`))
     for (const transport of absent) await run('modprobe', [`nvmet-${transport}`])

@@ -2,7 +2,7 @@
 // The process outlives a crash of the control process, whose successor finds it through a pid file.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { closeSync, existsSync, openSync, renameSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import {
   isAlive,
@@ -11,6 +11,12 @@ import {
   signalProcess,
   writePidFile,
 } from '../../../common/os/process-identity.ts'
+
+/** The child opens its own log, because that disk may hang or be full. */
+const withLog = `log=$1; shift
+[ ! -e "$log" ] || mv -f "$log" "$log.1"
+(umask 077; : >>"$log") || log=/dev/null
+exec "$@" >>"$log" 2>&1`
 
 /** Owns one process, with its group. */
 export class ServerProcess {
@@ -33,18 +39,15 @@ export class ServerProcess {
   }
 
   /** Starts the process. The log of the previous one is kept with the suffix `.1`. */
-  async start([program, ...args]: [string, ...string[]]): Promise<void> {
-    if (existsSync(this.#logPath)) renameSync(this.#logPath, `${this.#logPath}.1`)
-    const log = openSync(this.#logPath, 'a', 0o600)
+  async start(command: [string, ...string[]]): Promise<void> {
     // The daemon's environment may hold secrets, and names the socket of its service manager.
     const env = { PATH: process.env.PATH }
-    const child = spawn(program, args, {
+    const child = spawn('sh', ['-c', withLog, 'sh', this.#logPath, ...command], {
       env,
       cwd: '/',
       detached: true,
-      stdio: ['ignore', log, log],
+      stdio: 'ignore',
     })
-    closeSync(log)
     child.unref()
     this.#isKilled = false
     if (child.pid !== undefined) {

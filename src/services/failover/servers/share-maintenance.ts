@@ -73,7 +73,7 @@ export class ShareMaintenance {
 
   async #fsck(task: ShareTask, device: string, type: string, signal: AbortSignal): Promise<Result> {
     const { mountPoint: dir, logPath } = this.#init
-    makeDir(dir)
+    await makeDir(dir)
     const mode = { repair: task.kind === 'repair', discardJournal: task.discards_journal }
     const result = await fsck({ device, type, dir, logPath, signal, ...mode })
     const messages = {

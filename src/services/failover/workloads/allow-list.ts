@@ -1,6 +1,6 @@
 // The units, domains and probes that this machine's root lets the cluster run (docs/internals/failover.md,
 // rule W5). Any admin token can write a workload's record, so a peer trusts nothing that is not in this list.
-import { readFileSync, statSync } from 'node:fs'
+import { readFile, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { isName } from '../../../common/names.ts'
 import { targetsOf } from '../../../state/exports/workloads.ts'
@@ -18,17 +18,22 @@ export const allowListPath = '/etc/shoal/services.allow'
 const sizeBytesMax = 65_536
 const writableByOthers = 0o022
 
+/** The lines of the file at `path`. A list that cannot be trusted has none, and `fault` says why. */
+export interface AllowList {
+  path: string
+  lines: string[]
+  fault?: string
+}
+
 /** Returns why this machine must not run a workload, with the remedy, or null. */
-export function whyForbidden(spec: WorkloadSpec, path = allowListPath): string | null {
+export function whyForbidden(spec: WorkloadSpec, list: AllowList): string | null {
   // The name becomes a part of file names and unit files.
   if (!isName(spec.name)) return 'the name of the service is invalid'
   const targets = targetsOf(spec)
   const dirs = spec.volumes.flatMap(one => one.dir ?? [])
-  if (isAllowed(spec.kind, targets, dirs, path)) return null
+  if (isAllowed(spec.kind, targets, dirs, list)) return null
   const wanted = [spec.kind, ...targets, ...dirs.sort()].join(' ')
-  return (
-    readList(path).fault ?? `its root has not allowed that; add the line "${wanted}" to ${path}`
-  )
+  return list.fault ?? `its root has not allowed that; add the line "${wanted}" to ${list.path}`
 }
 
 /** Returns whether the list has a line for exactly these units or this domain, and these mount points. */
@@ -36,9 +41,9 @@ export function isAllowed(
   kind: string,
   targets: string[],
   dirs: string[],
-  path = allowListPath,
+  { lines }: AllowList,
 ): boolean {
-  return readList(path).lines.some(line => {
+  return lines.some(line => {
     const [first, ...words] = line.replace(/#.*/, '').trim().split(/\s+/)
     const names = words.filter(word => !isPath(word))
     return first === kind && isSameSet(names, targets) && isSameSet(words.filter(isPath), dirs)
@@ -46,29 +51,26 @@ export function isAllowed(
 }
 
 /** Returns the shell command that root has allowed as the probe `name`, if any. */
-export function probeCommand(name: string, path = allowListPath): string | undefined {
-  const entries = readList(path).lines.map(line => /^\s*probe\s+(\S+)\s+(\S.*)$/.exec(line))
+export function probeCommand(name: string, { lines }: AllowList): string | undefined {
+  const entries = lines.map(line => /^\s*probe\s+(\S+)\s+(\S.*)$/.exec(line))
   return entries.find(entry => entry?.[1] === name)?.[2]
 }
 
 /** Returns why this machine must not run a workload's probe, or null. A port needs no permission. */
-export function whyProbeForbidden(probe: string | undefined, path = allowListPath): string | null {
-  if (probe === undefined || /^\d+$/.test(probe) || probeCommand(probe, path)) return null
-  return `it cannot run the probe; add a line "probe ${probe} COMMAND" to ${path}`
+export function whyProbeForbidden(probe: string | undefined, list: AllowList): string | null {
+  if (probe === undefined || /^\d+$/.test(probe) || probeCommand(probe, list)) return null
+  return `it cannot run the probe; add a line "probe ${probe} COMMAND" to ${list.path}`
 }
 
-/**
- * Reads the lines of the allow list. A list that cannot be trusted has no lines, and `fault` says
- * why.
- */
-function readList(path: string): { lines: string[]; fault?: string } {
-  const file = statSync(path, { throwIfNoEntry: false })
-  if (!file) return { lines: [] }
-  if ([file, statSync(dirname(path))].some(one => one.uid !== 0 || one.mode & writableByOthers))
-    return { lines: [], fault: `only root may be able to change ${path} and its directory` }
+/** Reads the allow list. A missing one allows nothing. */
+export async function readAllowList(path = allowListPath): Promise<AllowList> {
+  const file = await stat(path).catch(() => null)
+  if (!file) return { path, lines: [] }
+  if ([file, await stat(dirname(path))].some(one => one.uid !== 0 || one.mode & writableByOthers))
+    return { path, lines: [], fault: `only root may be able to change ${path} and its directory` }
   if (!file.isFile() || file.size > sizeBytesMax)
-    return { lines: [], fault: `${path} is not a text of at most 64 KiB` }
-  return { lines: readFileSync(path, 'utf8').split('\n') }
+    return { path, lines: [], fault: `${path} is not a text of at most 64 KiB` }
+  return { path, lines: (await readFile(path, 'utf8')).split('\n') }
 }
 
 function isPath(word: string): boolean {

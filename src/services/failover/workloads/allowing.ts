@@ -7,7 +7,7 @@ import { ShoalError } from '../../../common/errors.ts'
 import { replaceFile } from '../../../common/os/replace-file.ts'
 import { run } from '../../../filesystems/file-systems.ts'
 import { ownMounts } from '../../../filesystems/mount-table.ts'
-import { allowListPath, isAllowed } from './allow-list.ts'
+import { allowListPath, isAllowed, readAllowList } from './allow-list.ts'
 import { showUnits } from './systemd.ts'
 
 /** The units and the mount points of a service. */
@@ -43,7 +43,8 @@ export async function planAllowance({ units, dirs }: Allowance): Promise<AllowPl
     throw new ShoalError('usage', `invalid unit or directory "${invalid[0]}"`, {
       next: 'use the full name of a unit, such as db.service, and an absolute path without spaces',
     })
-  if (isAllowed('unit', units, dirs)) return { units, dirs, isAllowed: true, filled: [] }
+  if (isAllowed('unit', units, dirs, await readAllowList()))
+    return { units, dirs, isAllowed: true, filled: [] }
   const unknown = (await showUnits(units)).find(one => one.LoadState !== 'loaded')
   if (unknown)
     throw new ShoalError('not_found', `systemd cannot load ${unknown.Id} (${unknown.LoadState})`, {

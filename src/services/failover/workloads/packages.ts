@@ -1,7 +1,15 @@
 // Observes this machine's package manager, and keeps the scripts of packages from running while the volumes of
 // a service are mounted (docs/internals/failover.md, rule W8).
-import { closeSync, constants, openSync } from 'node:fs'
-import { readdir, readFile, readlink, realpath, stat } from 'node:fs/promises'
+import { constants } from 'node:fs'
+import {
+  type FileHandle,
+  open,
+  readdir,
+  readFile,
+  readlink,
+  realpath,
+  stat,
+} from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
@@ -58,14 +66,14 @@ export class PackageLocks {
    * more than ten minutes. A front end that has taken that long is ignored while it runs no dpkg.
    */
   async withoutScripts(work: () => Promise<void>): Promise<void> {
-    const files: number[] = []
+    const files: FileHandle[] = []
     try {
       for (const lock of scriptLocks) {
-        const file = openLock(join(this.#root, lock))
+        const file = await openLock(join(this.#root, lock))
         if (file !== null) files.push(file)
       }
       // The locks come first, so that a dpkg which the observation misses cannot pass them.
-      const isLocked = files.every(tryLockShared)
+      const isLocked = files.every(file => tryLockShared(file.fd))
       const holders = await this.#observe()
       const stuck = holders.find(one => one.runsScripts && one.isOverdue)
       if (stuck) throw new ShoalError('refused', describeStuck(stuck))
@@ -75,7 +83,7 @@ export class PackageLocks {
         })
       await work()
     } finally {
-      for (const file of files) closeSync(file)
+      for (const file of files) await file.close()
     }
   }
 
@@ -89,9 +97,9 @@ export class PackageLocks {
 }
 
 /** Opens or creates a lock file. Returns null if the package manager could not create it either. */
-function openLock(path: string): number | null {
+async function openLock(path: string): Promise<FileHandle | null> {
   try {
-    return openSync(path, constants.O_RDONLY | constants.O_CREAT, 0o600)
+    return await open(path, constants.O_RDONLY | constants.O_CREAT, 0o600)
   } catch (thrown) {
     const { code = '' } = thrown as NodeJS.ErrnoException
     if (['ENOENT', 'EROFS', 'ENOSPC'].includes(code)) return null

@@ -20,7 +20,14 @@ import { describe } from '../runner.ts'
 import { FloatingAddress } from '../servers/floating-address.ts'
 import { hasSpace } from '../servers/share-volume.ts'
 import type { Observation } from '../supervisor.ts'
-import { probeCommand, whyForbidden, whyProbeForbidden } from './allow-list.ts'
+import {
+  type AllowList,
+  allowListPath,
+  probeCommand,
+  readAllowList,
+  whyForbidden,
+  whyProbeForbidden,
+} from './allow-list.ts'
 import { Guard } from './guard.ts'
 import { MountPoints } from './mount-points.ts'
 import { PackageLocks } from './packages.ts'
@@ -79,6 +86,8 @@ export class ProgramHost implements WorkloadHost {
   #difference: string | null = null
   /** Why the package manager would prevent a takeover. */
   #packageFault: string | null = null
+  /** The allow list as of the last `follow`, which precedes each observation. */
+  #allowList: AllowList = { path: allowListPath, lines: [] }
   #probeRefusal: string | null = null
   /** Why the files of the gate could not be updated while the workload runs. */
   #gateFault: string | null = null
@@ -129,8 +138,10 @@ export class ProgramHost implements WorkloadHost {
       one => one !== record && one.settings.protocol.kind === 'unit',
     )
     this.#foreignUnits = others.flatMap(one => targetsOf(one.settings.protocol))
-    this.#probeRefusal = whyProbeForbidden(record?.settings.protocol.probe)
-    let fault = whyForbidden(spec) ?? whyUnsupported([spec.kind as 'unit' | 'domain'])
+    const allowList = await readAllowList()
+    this.#probeRefusal = whyProbeForbidden(record?.settings.protocol.probe, allowList)
+    let fault =
+      whyForbidden(spec, allowList) ?? (await whyUnsupported([spec.kind as 'unit' | 'domain']))
     if (fault !== null) return fault
     if (this.state === 'stopped') this.#inspectIfDue(record?.profile)
     for (const address of this.#addresses) fault ??= await address.whyUnfit()
@@ -212,7 +223,8 @@ export class ProgramHost implements WorkloadHost {
       }
       if (['starting', 'running', 'paused'].includes(this.state)) return
       const obstacle =
-        whyForbidden(spec) ?? (this.state === 'stopped' ? await this.#inspect() : null)
+        whyForbidden(spec, await readAllowList()) ??
+        (this.state === 'stopped' ? await this.#inspect() : null)
       if (obstacle !== null) throw new ShoalError('refused', obstacle)
       this.#isSetUp = true
       for (const address of isFirst ? this.#addresses : []) await address.refuseIfInUse()
@@ -223,7 +235,7 @@ export class ProgramHost implements WorkloadHost {
   }
 
   async start(untilMs: number): Promise<void> {
-    const refusal = whyForbidden(this.#init.spec)
+    const refusal = whyForbidden(this.#init.spec, await readAllowList())
     if (refusal !== null) throw new ShoalError('refused', refusal)
     invariant(this.#definition !== undefined, 'a workload is set up before it starts')
     this.#run = newRun()
@@ -231,6 +243,10 @@ export class ProgramHost implements WorkloadHost {
     this.#probe.reset()
     for (const address of this.#addresses) await address.hold(untilMs)
     await this.#guard.start(untilMs, this.#definition)
+  }
+
+  async follow(): Promise<void> {
+    this.#allowList = await readAllowList()
   }
 
   observe(probe: string | undefined): Observation {
@@ -244,7 +260,7 @@ export class ProgramHost implements WorkloadHost {
       return observation
     }
     this.#refreshProfile()
-    this.#probeRefusal = whyProbeForbidden(probe)
+    this.#probeRefusal = whyProbeForbidden(probe, this.#allowList)
     if (probe !== this.#run.probe) this.#probe.reset()
     this.#run.probe = probe
     // A probe that this peer may not run says nothing about the workload.
@@ -253,7 +269,8 @@ export class ProgramHost implements WorkloadHost {
   }
 
   #attemptOf(probe: string): Attempt {
-    if (!/^\d+$/.test(probe)) return commandAttempt(probe, probeCommand(probe) ?? 'false')
+    if (!/^\d+$/.test(probe))
+      return commandAttempt(probe, probeCommand(probe, this.#allowList) ?? 'false')
     return connectionAttempt({ host: this.network?.host ?? 'localhost', port: Number(probe) })
   }
 

@@ -1,7 +1,6 @@
 // Runs the NFS-Ganesha or the Samba of a share on this machine, with its mount and its floating address
 // (docs/internals/failover.md, rules S1 to S7). `WorkloadServer` decides when.
-import { chmodSync, chownSync } from 'node:fs'
-import { rmdir } from 'node:fs/promises'
+import { chmod, chown, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type Clock, poll } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
@@ -78,6 +77,8 @@ export class ShareHost implements WorkloadHost {
   #startedMs: number | null
   /** Why the present server is useless although it listens, or null. */
   #exportFailure: string | null = null
+  /** Why the present server has ended or is useless, as of the last `follow`, or null. */
+  #ending: string | null = null
 
   constructor(init: ShareHostInit) {
     const { spec, runDir, logDir, holdMs, clock } = init
@@ -102,7 +103,7 @@ export class ShareHost implements WorkloadHost {
 
   async whyUnfit(): Promise<string | null> {
     const fault =
-      whyUnsupported([this.#init.spec.kind]) ??
+      (await whyUnsupported([this.#init.spec.kind])) ??
       (await this.network.whyUnfit()) ??
       this.#program.whyUnfit()
     if (fault !== null) return fault
@@ -143,9 +144,9 @@ export class ShareHost implements WorkloadHost {
     requireWellFormed(share)
     if (isFirst) await this.network.refuseIfInUse()
     // Only the server's accounts may enter, because the users of this peer are not the share's.
-    makeDir(mountParent)
-    chownSync(mountParent, 0, accessGroupId)
-    chmodSync(mountParent, 0o710)
+    await makeDir(mountParent)
+    await chown(mountParent, 0, accessGroupId)
+    await chmod(mountParent, 0o710)
     if (requestedCheck(share)) {
       await this.kill()
       await this.#maintenance.check(share, await this.#device(), () => this.tearDown(false), signal)
@@ -176,9 +177,10 @@ export class ShareHost implements WorkloadHost {
 
   async start(untilMs: number, context: ServiceContext): Promise<void> {
     const { spec, clock } = this.#init
-    this.#unit.install(this.#launch(context))
+    await this.#unit.install(this.#launch(context))
     this.#startedMs = clock.monotonicMs()
     this.#exportFailure = null
+    this.#ending = null
     this.#probe.reset()
     await this.network.hold(untilMs)
     await this.#guard.start(untilMs, { targets: [shareUnit(spec.name)], canPause: false })
@@ -190,9 +192,14 @@ export class ShareHost implements WorkloadHost {
   }
 
   async follow(context: ServiceContext): Promise<void> {
+    await this.#reconfigure(context)
+    this.#ending = await this.#whyEnded()
+  }
+
+  async #reconfigure(context: ServiceContext): Promise<void> {
     if (this.#startedMs !== null && !(await this.#isListening())) return
     // After a start or a reload, only the log shows that the server has dropped a part of its configuration.
-    this.#exportFailure ??= this.#unit.newWords(this.#program.rejection)
+    this.#exportFailure ??= await this.#unit.newWords(this.#program.rejection)
     if (this.#exportFailure !== null) return
     this.#startedMs = null
     // A former owner that hangs may answer for the address until its lifetime ends.
@@ -209,8 +216,7 @@ export class ShareHost implements WorkloadHost {
   }
 
   observe(): Observation {
-    const why = this.#whyEnded()
-    if (why !== null) return { state: 'ended', why }
+    if (this.#ending !== null) return { state: 'ended', why: this.#ending }
     if (this.#startedMs !== null) return { state: 'changing' }
     const { host } = this.network
     const endpoint = { host, port: this.#program.port, localAddress: probeSource(host) }
@@ -219,15 +225,15 @@ export class ShareHost implements WorkloadHost {
     return seen.state === 'changing' ? { state: 'healthy' } : seen
   }
 
-  #whyEnded(): string | null {
+  async #whyEnded(): Promise<string | null> {
     const { clock, holdMs } = this.#init
     const { startError } = this.#guard
     if (startError !== null) return `the server failed to start: ${startError}`
-    if (!this.#unit.isRunning) return `the server has exited: ${this.#unit.lastWords()}`
+    if (!this.#unit.isRunning) return `the server has exited: ${await this.#unit.lastWords()}`
     if (this.#exportFailure !== null)
       return `the server has not loaded the share: ${this.#exportFailure}`
     const isOverdue = this.#startedMs !== null && clock.monotonicMs() - this.#startedMs > 6 * holdMs
-    return isOverdue ? `the server does not listen: ${this.#unit.lastWords()}` : null
+    return isOverdue ? `the server does not listen: ${await this.#unit.lastWords()}` : null
   }
 
   #launch(context: ServiceContext): Launch {

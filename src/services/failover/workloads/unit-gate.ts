@@ -1,11 +1,13 @@
 // Writes the files through which systemd keeps the units of a service from starting without this peer's
 // permission (docs/internals/failover.md, rule W7). They are in /etc, because they must be in force from the
 // first moment of a boot, and they need no program of Shoal.
+
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { mkdir, open, readdir, readFile, rename, rm, rmdir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { ShoalError } from '../../../common/errors.ts'
 import { isName } from '../../../common/names.ts'
+import { exists } from '../../../common/os/exists.ts'
 import { hasType, namesIn, showUnits, systemctl, type Unit } from './systemd.ts'
 
 const unitDir = '/etc/systemd/system'
@@ -102,7 +104,7 @@ export class UnitGate {
 
   /** Deletes the files, after which the units start like any others. */
   async remove(): Promise<void> {
-    if (isName(this.#name) && existsSync(join(unitDir, this.target)))
+    if (isName(this.#name) && (await exists(join(unitDir, this.target))))
       await this.#replaceFiles(new Map())
   }
 
@@ -160,7 +162,7 @@ export class UnitGate {
     const dirs = (await readdir(unitDir)).filter(name => name.endsWith('.d'))
     const dropIns = dirs.map(dir => join(unitDir, dir, this.#dropIn))
     for (const path of [...dropIns, join(unitDir, this.#coverUnit), join(unitDir, this.target)]) {
-      if (wanted.has(path) || !existsSync(path)) continue
+      if (wanted.has(path) || !(await exists(path))) continue
       this.#needsReload = true
       await rm(path)
       // This fails if the operator has drop-ins of their own.

@@ -1,7 +1,10 @@
 // Controls the systemd units of a workload: those that the operator has listed, and their helpers
 // (docs/internals/failover.md, rules W7 and W8).
+
 import { existsSync, readFileSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
 import type { Clock } from '../../../common/clock.ts'
+import { exists } from '../../../common/os/exists.ts'
 import { run } from '../../../filesystems/file-systems.ts'
 import { FailureCount, type Observation } from '../supervisor.ts'
 import { isChangingPackages } from './packages.ts'
@@ -83,7 +86,7 @@ export class UnitSet implements Program {
     const members = await findMembers(this.#listed, foreign, showUnits)
     this.#members = members
     const services = members.filter(one => hasType(one, 'service'))
-    const leak = whyContainersEscape(members)
+    const leak = await whyContainersEscape(members)
     // Such a command may be what ends a container, which a pause of the unit would leave running.
     const hasCleanup = services.some(one => one.ExecStopPost !== '')
     return {
@@ -248,7 +251,7 @@ async function whyStartWouldFail(members: Unit[]): Promise<string | null> {
   for (const { Id, ExecStart } of members) {
     const path = /path=(\/\S+)/.exec(ExecStart)?.[1]
     // The program may be on a volume, whose mount point is empty on a standby.
-    if (path && /^\/(usr|s?bin)\//.test(path) && !existsSync(path))
+    if (path && /^\/(usr|s?bin)\//.test(path) && !(await exists(path)))
       return `${Id} runs ${path}, which does not exist`
   }
   const needed = namesIn(...members.flatMap(one => [one.Requires, one.BindsTo]))
@@ -266,12 +269,12 @@ function usesHostDocker(members: Unit[]): boolean {
  * Returns why the service's containers would keep running after it has stopped, or null. Docker's
  * containers are not in the control group of the unit that has asked for them.
  */
-function whyContainersEscape(members: Unit[]): string | null {
+async function whyContainersEscape(members: Unit[]): Promise<string | null> {
   const remedy = 'see "Run Docker Compose" in the guide to services'
   if (usesHostDocker(members) && !members.some(one => / --rm /.test(one.ExecStart)))
     return `Docker is not a unit of the service, and can restart its containers on a standby; ${remedy}`
   if (!members.some(one => one.Id === 'docker.service')) return null
-  const settings = existsSync(dockerSettings) ? readFileSync(dockerSettings, 'utf8') : ''
+  const settings = await readFile(dockerSettings, 'utf8').catch(() => '')
   const parent = /"cgroup-parent"\s*:\s*"([^"]+)"/.exec(settings)?.[1]
   if (members.some(one => one.Id === parent)) return null
   return `Docker's containers are in no slice of the service, and would outlive it; ${remedy}`

@@ -6,7 +6,7 @@ import type { Static } from 'typebox'
 import { ShoalError } from '../../../common/errors.ts'
 import type { Loop, Loops } from '../../../common/loop.ts'
 import { currentBoot } from '../../../common/os/boot.ts'
-import { makeDir } from '../../../common/os/make-dir.ts'
+import { deletionCheckMs } from '../../../common/os/unix-socket.ts'
 import { systemRandom } from '../../../common/random.ts'
 import { type ClusterState, peerName } from '../../../data/state.ts'
 import { type BackupExport, backupExports } from '../../../state/documents/backup-exports.ts'
@@ -162,14 +162,21 @@ export class BackupExports {
       if (error !== record.error)
         await cluster.change(backupExports.edit(id, known => known && withError(known, error)))
     }
-    return Infinity
+    return this.#sockets.size > 0 ? deletionCheckMs : Infinity
   }
 
   /** Creates the socket of an export, unless it has one. */
   #serve(id: string, { source, size }: BackupExport): Promise<void> {
     const known = this.#sockets.get(id)
-    if (known) return known.isReady
     const path = this.#pathOf(id)
+    if (known) {
+      known.isReady = known.isReady
+        .then(async () => {
+          if (await known.socket.listenIfMissing()) await this.#context.shareSocket(path)
+        })
+        .catch(thrown => this.#failToListen(id, thrown))
+      return known.isReady
+    }
     const socket = new BackupSocket({
       path,
       name: id,
@@ -178,16 +185,20 @@ export class BackupExports {
       onFailure: message => this.#setError(id, message.slice(0, errorLengthMax).toWellFormed()),
     })
     const listen = async () => {
-      makeDir(this.#context.backupSocketDir, 0o700)
       await socket.listen()
       await this.#context.shareSocket(path)
     }
-    const isReady = listen().catch(thrown => {
-      this.#close(id)
-      throw new ShoalError('io', `cannot create the socket ${path}`, { why: thrown.message })
-    })
+    const isReady = listen().catch(thrown => this.#failToListen(id, thrown))
     this.#sockets.set(id, { socket, isReady })
     return isReady
+  }
+
+  #failToListen(id: string, thrown: Error): never {
+    this.#close(id)
+    if (thrown instanceof ShoalError) throw thrown
+    throw new ShoalError('io', `cannot create the socket ${this.#pathOf(id)}`, {
+      why: thrown.message,
+    })
   }
 
   async #openImage(id: string, source: BackupExport['source']): Promise<BackupImage> {

@@ -1,9 +1,10 @@
 // Serves one exported backup to the NBD clients of a unix socket. The addon speaks the protocol and copies
 // the data; this module passes each read to the image.
-import { once } from 'node:events'
-import { rmSync } from 'node:fs'
+
+import { rm } from 'node:fs/promises'
 import { createServer, type Socket } from 'node:net'
 import { toShoalError } from '../../../common/errors.ts'
+import { listenAgainIfDeleted } from '../../../common/os/unix-socket.ts'
 import { type ByteRange, type ImageConnection, native } from '../../../native.ts'
 import { boundsOf, rangeOf } from '../backups/format/ranges.ts'
 import type { BackupImage } from './image.ts'
@@ -31,6 +32,7 @@ export class BackupSocket {
   readonly #server = createServer({ pauseOnConnect: true }, socket => this.#accept(socket))
   readonly #clients = new Set<ImageConnection>()
   #image: Promise<BackupImage> | undefined
+  #isClosed = false
 
   constructor(init: SocketInit) {
     this.#init = init
@@ -42,13 +44,19 @@ export class BackupSocket {
 
   /** Creates the socket, in place of one that an earlier daemon has left. */
   async listen(): Promise<void> {
-    rmSync(this.#init.path, { force: true })
-    await once(this.#server.listen(this.#init.path), 'listening')
+    await rm(this.#init.path, { force: true })
+    await this.listenIfMissing()
     this.#server.on('error', thrown => this.#fail(thrown))
+  }
+
+  /** Creates the socket and its directory unless the socket exists, and returns whether it has. */
+  listenIfMissing(): Promise<boolean> {
+    return listenAgainIfDeleted(this.#server, this.#init.path, () => this.#isClosed, 0o700)
   }
 
   /** Removes the socket, and disconnects its clients. */
   close(): void {
+    this.#isClosed = true
     this.#server.close()
     for (const client of this.#clients) client.close()
   }

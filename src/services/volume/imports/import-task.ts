@@ -1,11 +1,11 @@
 // The task that imports an image from a URL or from an upload (docs/internals/imports.md).
 
-import { existsSync } from 'node:fs'
 import { rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../../common/errors.ts'
 import { checksumLabel, importLabel, originLabel } from '../../../common/labels.ts'
+import { exists } from '../../../common/os/exists.ts'
 import type { Random } from '../../../common/random.ts'
 import {
   type ImportSettings,
@@ -174,7 +174,7 @@ async function orderFor(
 ): Promise<Omit<ReaderOrder, 'socket'>> {
   const secrets = data.has_secrets ? await workspaces.secrets(id) : {}
   const source = data.is_upload ? data.source : (secrets?.url ?? data.source)
-  if (!secrets || (data.is_upload && !existsSync(join(files, source)))) {
+  if (!secrets || (data.is_upload && !(await exists(join(files, source))))) {
     throw new ShoalError('io', `the import of ${data.volume} has lost its source`, {
       why: `only the peer that had begun it had the ${data.is_upload ? 'image' : 'secret of the URL'}`,
       next: 'start the import again',

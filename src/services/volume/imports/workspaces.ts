@@ -3,7 +3,6 @@
 // directory for the image.
 
 import { hash } from 'node:crypto'
-import { existsSync, readdirSync } from 'node:fs'
 import * as fs from 'node:fs/promises'
 import { join } from 'node:path'
 import { ShoalError } from '../../../common/errors.ts'
@@ -47,6 +46,8 @@ export class Workspaces {
   readonly #root: string
   /** The tasks that are being prepared, and have no record yet. */
   readonly #held = new Set<string>()
+  /** For each running `tidy`, the directories that it keeps. */
+  readonly #tidying = new Set<Set<string>>()
 
   constructor(root: string) {
     this.#root = root
@@ -55,6 +56,7 @@ export class Workspaces {
   /** Runs `work`, which prepares the task `id` and records it. If that fails, its files are deleted. */
   async prepare<T>(id: string, work: () => Promise<T>): Promise<T> {
     this.#held.add(keyOf(id))
+    for (const kept of this.#tidying) kept.add(keyOf(id))
     try {
       return await work()
     } catch (thrown) {
@@ -100,9 +102,14 @@ export class Workspaces {
   /** Deletes the files of all tasks but those with these IDs. */
   async tidy(ids: readonly string[]): Promise<void> {
     const kept = new Set([...ids.map(keyOf), ...this.#held])
-    // A task that starts during an asynchronous listing would be in neither set.
-    const keys = existsSync(this.#root) ? readdirSync(this.#root) : []
-    for (const key of keys) if (!kept.has(key)) await this.#remove(key)
+    // A task that starts during the listing is not among `ids`, and may have been recorded and released since.
+    this.#tidying.add(kept)
+    try {
+      const keys = await fs.readdir(this.#root).catch(() => [])
+      for (const key of keys) if (!kept.has(key)) await this.#remove(key)
+    } finally {
+      this.#tidying.delete(kept)
+    }
   }
 
   /** Deletes the files of one task. */
