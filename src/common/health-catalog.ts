@@ -479,10 +479,15 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'maintenance.md#remove-a-disk',
     'A drain has no eligible destination, or racks and zones are inconsistent.',
   ],
-  processor_starved: [
+  processor_busy: [
     'warning',
     'hardware.md#a-server-with-other-work',
     "A peer's links or disks seem slow, because Shoal waits for a core there.",
+  ],
+  processor_starved: [
+    'warning',
+    'hardware.md#a-server-with-other-work',
+    'A peer waits so long for a core that I/O stalls, and peers can seem to be down.',
   ],
   project_full: [
     'warning',

@@ -150,14 +150,7 @@ export class Control {
     })
     const cluster = new ClusterPort(link, { clock, random, admission })
     const notices: ChangeNotices = new ChangeNotices(loops, cluster, this.peer)
-    const processor = new ProcessorWatch(clock, () => readRunQueueTimes(this.#init.process.pid))
-    const diskList = new DiskListWatch(paths.dir)
-    const watches = [
-      processor,
-      diskList,
-      this.#watchMounts(cluster),
-      new ConnectionWatch(cluster, this.peer),
-    ]
+    const watches = this.#makeWatches(cluster)
     const machineFindings = (): MachineFinding[] =>
       [this.#machine, this.#plugin, services.exports.sockets, ...watches].flatMap(
         one => one?.findings() ?? [],
@@ -192,6 +185,17 @@ export class Control {
     )
     for (const watch of watches) watch.start(loops)
     this.#startLoops(cluster, services, group)
+  }
+
+  /** Returns the periodic checks whose findings are part of this peer's report. */
+  #makeWatches(cluster: ClusterPort) {
+    const { clock, paths, process: dataProcess } = this.#init
+    return [
+      new ProcessorWatch(clock, () => readRunQueueTimes(dataProcess.pid)),
+      new DiskListWatch(paths.dir),
+      this.#watchMounts(cluster),
+      new ConnectionWatch(cluster, this.peer),
+    ]
   }
 
   #watchMounts(cluster: ClusterPort): MountWatch {

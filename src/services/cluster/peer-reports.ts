@@ -81,8 +81,9 @@ export class PeerReports {
   }
 
   /** Whether a peer reports that it has lacked processor time, which spoils its measurements. */
-  isStarved(peer: number): boolean {
-    return this.of(peer)?.findings?.some(one => one.code === 'processor_starved') ?? false
+  waitsForCore(peer: number): boolean {
+    const codes = ['processor_busy', 'processor_starved']
+    return this.of(peer)?.findings?.some(one => codes.includes(one.code)) ?? false
   }
 
   /** Returns one value for each disk, except those for which `read` returns null. */

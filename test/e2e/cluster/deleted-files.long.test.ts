@@ -1,7 +1,8 @@
 // Deletes the sockets, pid files and logs of a running peer, as a cleaner of old files does. All must return
 // with their permissions, and without a restart of either process.
-import { existsSync, readFileSync, rmSync, statSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { connect } from 'node:net'
+import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { readDemo } from '../../../src/clients/demo/demo-file.ts'
@@ -9,6 +10,8 @@ import { findProcesses } from '../../../src/clients/demo/peer-process.ts'
 import { dockerSocketOf } from '../../../src/clients/demo/plan.ts'
 import { type PeerPaths, peerPaths } from '../../../src/common/paths.ts'
 import { before } from '../../helpers/before.ts'
+import { qemuIo } from '../../helpers/clients/qemu-io.ts'
+import { askData } from '../../helpers/cluster/data-socket.ts'
 import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
 import { pause, resume } from '../../helpers/faults/pause.ts'
 import { until } from '../../helpers/until.ts'
@@ -66,6 +69,20 @@ test('the log of the data process returns, with its old and its new lines', asyn
   const log = () => readFileSync(paths.dataLog, 'utf8')
   await until('a new line', () => log().includes('refused a connection'))
   assert.ok(log().startsWith(old))
+})
+
+test('the sockets of the data process return, also with their directories', async () => {
+  await demo.json('p1', 'volume', 'create', 'vm', '--size', '16MiB')
+  await demo.json('p1', 'export', 'create', 'vm', '--vhost-user')
+  const dirs = [paths.nbdSocketDir, paths.vhostSocketDir]
+  const own = dirs.flatMap(dir => readdirSync(dir).map(name => join(dir, name)))
+  assert.is(own.length, 2)
+  const sockets = [paths.dataSocket, paths.nbdSocket, ...own]
+  for (const deleted of [sockets, dirs]) {
+    await expectReturn([...sockets, ...dirs], deleted)
+    await qemuIo(demo.uri, 'write -P 7 0 4k', 'read -P 7 0 4k')
+    await askData(paths.dir, 'disk.list')
+  }
 })
 
 test.run()

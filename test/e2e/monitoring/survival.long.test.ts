@@ -68,7 +68,14 @@ const diskBytes = 96 * 2 ** 20
 /** One block is written in each extent, and so in several PGs. */
 const probedBlocks = [0, 1, 2, 3, 4, 5].map(extent => extent * 1024)
 /** A loaded machine causes these, and so does a series of faults. They do not affect the answer. */
-const noise = ['processor_starved', 'disk_slower_than_class', 'link_slow', 'link_lossy', 'flapping']
+const noise = [
+  'processor_busy',
+  'processor_starved',
+  'disk_slower_than_class',
+  'link_slow',
+  'link_lossy',
+  'flapping',
+]
 
 /** A single failure. `peers` and `disks` are those that are gone while it lasts. */
 interface Fault {

@@ -164,7 +164,12 @@ export class TwoServers<S extends TestServer> {
         const found = reasons.filter(
           one =>
             one.severity !== 'ok' &&
-            !['processor_starved', 'link_slow', 'disk_slower_than_class'].includes(one.code),
+            ![
+              'processor_busy',
+              'processor_starved',
+              'link_slow',
+              'disk_slower_than_class',
+            ].includes(one.code),
         )
         if (found.length > 0) throw new Error(found.map(one => one.message).join('; '))
       })

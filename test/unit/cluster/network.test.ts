@@ -49,11 +49,11 @@ const textOf = (status: StatusView) =>
   status.reasons.map(one => `${one.message}; ${one.next}`).join()
 
 test('a peer that lacks processor time is named instead of its links and its disks', () => {
-  const starved = { health: 'warn', code: 'processor_starved', message: 'm', next: 'n' } as const
+  const finding = { health: 'warn', code: 'processor_busy', message: 'm', next: 'n' } as const
   const codesOf = (busy: number, path_faults: FaultyPath[], write_us = 100) => {
     const peers = {
       1: { path_faults },
-      [busy]: { findings: [starved], ...(busy === 1 && { path_faults }) },
+      [busy]: { findings: [finding], ...(busy === 1 && { path_faults }) },
     }
     const disks = {
       1: { write_us: 100 },
@@ -65,12 +65,30 @@ test('a peer that lacks processor time is named instead of its links and its dis
   }
   const slow = [faulty(1, 2, 'slow')]
   assert.equal(codesOf(1, []), [], 'a busy peer that keeps up')
-  assert.equal(codesOf(1, slow), ['processor_starved'])
-  assert.equal(codesOf(2, slow), ['processor_starved'])
+  assert.equal(codesOf(1, slow), ['processor_busy'])
+  assert.equal(codesOf(2, slow), ['processor_busy'])
   assert.equal(codesOf(3, slow), ['link_slow'])
   assert.equal(codesOf(2, [faulty(1, 2, 'lossy')]), ['link_lossy'])
-  assert.equal(codesOf(2, [], 200_000), ['processor_starved'])
+  assert.equal(codesOf(2, [], 200_000), ['processor_busy'])
   assert.equal(codesOf(3, [], 200_000), ['disk_slower_than_class'])
+})
+
+test('a starved peer is the cause of a lost quorum, and of the absence of a running peer', () => {
+  const findings = [{ health: 'warn', code: 'processor_starved', message: 'm', next: 'n' } as const]
+  const rootsOf = (starved: number, change: (state: ClusterState) => unknown, dead = 0) => {
+    const presenceOf = (peer: number) => (peer === dead ? 'down' : 'up')
+    const { reasons } = statusOf(change, { peers: { [starved]: { findings } }, presenceOf })
+    return reasons.filter(one => one.cause === undefined).map(one => one.code)
+  }
+  const markDown = (state: ClusterState) => Object.assign(state.peers[2]!, { state: 'down' })
+  assert.equal(
+    rootsOf(1, state => Object.assign(state, { reachable: false })),
+    ['processor_starved'],
+  )
+  assert.equal(rootsOf(3, markDown), ['processor_starved'])
+  assert.equal(rootsOf(1, markDown), ['processor_starved'], 'the leader')
+  assert.equal(rootsOf(2, markDown), ['peer_down', 'processor_starved'])
+  assert.equal(rootsOf(1, markDown, 3), ['peer_down', 'processor_starved'])
 })
 
 test('asks to repair the links of an excluded peer, and not to start it or to wait', () => {

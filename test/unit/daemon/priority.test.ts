@@ -27,19 +27,20 @@ test("a child's child has the ordinary OOM score at once, and the daemon keeps i
 test('long waits for a core are reported for ten minutes, and a new process is no cause', async () => {
   let [nowMs, times] = [0, { waits: 0, waitUs: 0 }]
   const watch = new ProcessorWatch({ ...systemClock, monotonicMs: () => nowMs }, async () => times)
-  const countAfter = async (waits: number, waitUs: number) => {
+  const codeAfter = async (waits: number, waitUs: number) => {
     times = { waits, waitUs }
     await watch.check()
-    return watch.findings().length
+    return watch.findings()[0]?.code
   }
-  assert.is(await countAfter(1_000, 9_000_000), 0, 'the first reading')
-  assert.is(await countAfter(2_000, 9_100_000), 0)
-  assert.is(await countAfter(10, 100), 0, 'a new process')
-  assert.is(await countAfter(110, 500_100), 1)
+  assert.is(await codeAfter(1_000, 9_000_000), undefined, 'the first reading')
+  assert.is(await codeAfter(2_000, 9_100_000), undefined)
+  assert.is(await codeAfter(10, 100), undefined, 'a new process')
+  assert.is(await codeAfter(110, 500_100), 'processor_busy')
+  assert.is(await codeAfter(210, 5_500_100), 'processor_starved')
   nowMs += 599_000
-  assert.is(await countAfter(1_110, 600_000), 1)
+  assert.is(await codeAfter(1_210, 5_600_000), 'processor_busy')
   nowMs += 1_000
-  assert.is(watch.findings().length, 0)
+  assert.equal(watch.findings(), [])
 })
 
 test('the waits of a real process are read', async () => {

@@ -257,7 +257,7 @@ export function slowDisksOf(
 /** Reports the slow disks. A peer that lacks processor time notices late that a write has completed. */
 export function slowDiskFindings(state: ClusterState, reports: PeerReports): Finding[] {
   return slowDisksOf(state, reports.writeLatencies())
-    .filter(({ disk }) => !reports.isStarved(disk.peer))
+    .filter(({ disk }) => !reports.waitsForCore(disk.peer))
     .map(({ disk, message }) => ({
       health: 'warn',
       code: 'disk_slower_than_class',

@@ -32,6 +32,7 @@ const quorumCodes = [
 const causeCodes = [
   ...splitCodes,
   'system_disk_failed',
+  'processor_starved',
   ...leaderCodes,
   'zone_down',
   'peer_down',

@@ -16,14 +16,19 @@ export function machineFindings({ state, reports, presenceOf }: LocalContext): F
   return reporting.flatMap(peer => {
     const { id, name } = peer
     const { findings = [], failures = [] } = reports.of(id) ?? {}
-    const shown = findings.filter(one => one.code !== 'processor_starved' || seemsSlow(id))
+    const shown = findings.filter(one => one.code !== 'processor_busy' || seemsSlow(id))
+    const about = [`machine ${id}` as const]
+    const isStarved = findings.some(one => one.code === 'processor_starved')
     const named = shown.map(finding => ({
       ...finding,
       message: `on ${name}, ${finding.message}`,
       next: `on ${name}, ${finding.next}`,
-      ...(finding.code === 'system_disk_failed' && { about: effectsOfSystemDisk(state, peer) }),
+      ...(finding.code === 'system_disk_failed' && { about: effectsOfStall(state, peer) }),
+      ...(finding.code === 'processor_starved' && {
+        about: effectsOfStarvation(state, peer, presenceOf),
+      }),
+      ...(finding.code === 'system_disk_slow' && isStarved && { about }),
     }))
-    const about = [`machine ${id}` as const]
     const failing = failures.map(one => ({
       ...failedTaskFinding(name, one.task, one.message),
       about,
@@ -33,7 +38,7 @@ export function machineFindings({ state, reports, presenceOf }: LocalContext): F
 }
 
 /**
- * Returns whether a link or a disk of `peer` is measured as slow. A lack of processor time is reported only
+ * Returns whether a link or a disk of `peer` is measured as slow. A busy processor is reported only
  * then, instead of those parts, because a busy machine that keeps up is no problem.
  */
 function hasSlowParts(state: ClusterState, reports: PeerReports, peer: number): boolean {
@@ -45,14 +50,26 @@ function hasSlowParts(state: ClusterState, reports: PeerReports, peer: number): 
 }
 
 /**
- * Returns the subjects whose findings a failed system disk can explain. Its peer can lose its lease
- * while a write hangs, and the cluster can lose its leader if that peer's vote is needed.
+ * Returns the subjects whose findings a stall of a peer can explain, as by a failed system disk. It can
+ * lose its lease, and the cluster can lose its leader if that peer's vote is needed.
  */
-function effectsOfSystemDisk(state: ClusterState, { id, state: recorded }: PeerRecord): Subject[] {
+function effectsOfStall(state: ClusterState, { id, state: recorded }: PeerRecord): Subject[] {
   const subjects: Subject[] = [`machine ${id}`]
   if (recorded === 'down') subjects.push(`peer ${id}`)
   if (!state.reachable && state.voters.includes(id)) subjects.push('leader')
   return subjects
+}
+
+/** A leader that lacks processor time also misses the renewals of peers that are running. */
+function effectsOfStarvation(
+  state: ClusterState,
+  peer: PeerRecord,
+  presenceOf: LocalContext['presenceOf'],
+): Subject[] {
+  const missed = state.peers.filter(
+    one => peer.id === state.leader && one.state === 'down' && presenceOf(one.id) === 'up',
+  )
+  return [...effectsOfStall(state, peer), ...missed.map(({ id }) => `peer ${id}` as const)]
 }
 
 /** Returns the finding about a background task of the peer `name`. `task` completes "fails to". */

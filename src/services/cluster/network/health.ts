@@ -18,7 +18,7 @@ export const networkHealth: HealthSource = ({ state, reports }) => [
 /** Omits the slow paths with an end that lacks processor time, and so is late with its probes. */
 function faultsOfNetwork(reports: PeerReports): PathFaults {
   const isExplained = (from: number, { fault, to }: FaultyPath) =>
-    fault === 'slow' && (reports.isStarved(from) || reports.isStarved(to))
+    fault === 'slow' && (reports.waitsForCore(from) || reports.waitsForCore(to))
   const all = [...reports.pathFaults()]
   return new Map(all.map(([from, paths]) => [from, paths.filter(one => !isExplained(from, one))]))
 }
