@@ -5,6 +5,7 @@ import { resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { parsePositiveDuration } from '../../../src/common/duration.ts'
 import { mutants } from '../../../src/common/mutants.ts'
+import { installBareNodes } from './bare-node.ts'
 import { measure } from './measure.ts'
 import { type GossipMutant, runSeed, scenarios } from './scenarios.ts'
 import { type Options, World } from './world.ts'
@@ -15,6 +16,7 @@ const usage = `usage: scripts/gossip-sim --for TIME | --seed N | --scenario NAME
   --scenario NAME  run a fixed scenario, and print its trace:
                      ${Object.keys(scenarios).join('\n                     ')}
   --measure        print the idle cost, and the times to detect a death and to heal a partition
+  --bare           with --measure, leave libp2p out, and count only the bytes of heartbeats
   --peers N        the size of the cluster (default: drawn by the seed, and 1000 for --measure)
   --mutant NAME    activate a mutant of src/common/mutants.ts
   --old DIR        run half of the peers from a checkout of release 3.0, and then upgrade them`
@@ -23,7 +25,7 @@ const text = { type: 'string' } as const
 const flag = { type: 'boolean' } as const
 const known = {
   ...{ for: text, seed: text, scenario: text, peers: text, mutant: text, old: text },
-  ...{ measure: flag, help: flag },
+  ...{ measure: flag, bare: flag, help: flag },
 }
 
 function parseNumber(what: string, digits: string | undefined, min: number, max: number) {
@@ -39,6 +41,7 @@ async function parseCommandLine() {
   const modes = [values.for, scenario, values.measure, values.help].filter(one => one !== undefined)
   if (modes.length > 1 || (modes.length === 0 && values.seed === undefined))
     throw new Error('give one of --for, --seed, --scenario and --measure')
+  if (values.bare && !values.measure) throw new Error('--bare needs --measure')
   if (scenario !== undefined && !Object.hasOwn(scenarios, scenario))
     throw new Error(`unknown scenario ${scenario}`)
   if (mutant !== undefined && !Object.hasOwn(mutants, mutant))
@@ -77,7 +80,9 @@ function runCommand(line: CommandLine): Promise<boolean> {
   if (line.measure) {
     // Noise throws and catches an error for each message, and its stack trace would be 4 % of the run.
     Error.stackTraceLimit = 0
-    return run({ ...options, seed }, world => measure(world, peers ?? 1_000, console.log))
+    if (line.bare) installBareNodes()
+    const setup = { count: peers ?? 1_000, isBare: line.bare === true }
+    return run({ ...options, seed }, world => measure(world, setup, console.log))
   }
   const traced = { ...options, seed, trace: console.log }
   return run(traced, scenario ? scenarios[scenario]!.script : world => runSeed(world, peers))

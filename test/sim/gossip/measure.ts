@@ -3,6 +3,7 @@
 import { fullMeshMax } from '../../../src/gossip/limits.ts'
 import { expectMeasured, findNotDown, findNotUp, findUndelivered } from './checks.ts'
 import { partition } from './faults.ts'
+import type { SimPeer } from './peer.ts'
 import { form } from './scenarios.ts'
 import type { World } from './world.ts'
 
@@ -11,21 +12,22 @@ const partitionMs = 90_000
 /** The time after which a figure that has not been reached ends the run. */
 const waitMsMax = 180_000
 
-/** Runs a cluster of `count` peers, and prints each figure once it is known. */
+/** Runs a cluster of `count` peers, and prints each figure once it is known. `isBare` means without libp2p. */
 export async function measure(
   world: World,
-  count: number,
+  { count, isBare }: { count: number; isBare: boolean },
   print: (line: string) => void,
 ): Promise<void> {
   const peers = await form(world, count)
   await world.sleep(30_000)
-  const total = (of: (machine: (typeof peers)[0]['machine']) => number) =>
-    peers.reduce((sum, peer) => sum + of(peer.machine), 0)
-  const before = total(machine => machine.bytes)
+  const total = (of: (peer: SimPeer) => number) => peers.reduce((sum, peer) => sum + of(peer), 0)
+  const before = total(peer => peer.machine.bytes)
   await world.sleep(idleMs)
-  const rate = (total(machine => machine.bytes) - before) / count / (idleMs / 1_000)
-  const most = () => Math.max(...peers.map(peer => peer.machine.sockets.size))
-  const mean = total(machine => machine.sockets.size) / count
+  const rate = (total(peer => peer.machine.bytes) - before) / count / (idleMs / 1_000)
+  const connectionsOf = (peer: SimPeer) =>
+    isBare ? peer.run(gossip => gossip.node!.connectedPeerIds().size) : peer.machine.sockets.size
+  const most = () => Math.max(...peers.map(connectionsOf))
+  const mean = total(connectionsOf) / count
   print(`idle bytes per second, sent and received by a peer: ${Math.round(rate)}`)
   print(`connections of a peer: ${mean.toFixed(1)} on average, ${most()} at most`)
 
@@ -44,7 +46,7 @@ export async function measure(
   print(`from the end of a partition until messages reach all: ${delivered} s`)
   print(`from the end of a partition until all are up for all: ${up} s`)
 
-  if (count <= fullMeshMax) return
+  if (count <= fullMeshMax || isBare) return
   await expectMeasured(world, peers[0]!)
   print(`connections of a peer after a status with the figures of all: ${most()} at most`)
 }
