@@ -71,6 +71,7 @@ impl TestCluster {
     fn restore_to_time_alone(&mut self) {
         self.stop(2);
         self.await_alone(1);
+        self.ok(1, event("before the image"));
         let image = (self.dirs[&1].copy(), self.state(1).clone());
         self.start(2);
         self.await_pair();
@@ -172,6 +173,21 @@ fn an_only_voter_without_a_tie_breaker_waits_for_the_other_server_or_for_a_vouch
             cluster.start(2);
         }
         cluster.await_alone(1);
+    }
+}
+
+#[test]
+fn an_only_voter_is_vouched_for_although_it_has_not_saved_its_last_commit_index() {
+    for seed in 0..8 {
+        let mut cluster = TestCluster::new(seed, 2);
+        cluster.stop(2);
+        cluster.ok(1, event("last"));
+        cluster.known.insert(1, cluster.state(1).clone());
+        cluster.restart(1);
+        cluster.run_ms(5_000);
+        assert!(cluster.vouch(1), "seed {seed}");
+        cluster.await_alone(1);
+        assert!(cluster.has_event(1, "last"));
     }
 }
 

@@ -78,6 +78,11 @@ impl LoneStart {
         }
     }
 
+    /// Returns whether this peer waits, and knows a newer state than its log can reach.
+    pub fn is_behind<S: LogStore>(&self, cx: &Context<S>) -> bool {
+        self.is_waiting() && committed_end(cx).is_none_or(|end| end < cx.applied_index())
+    }
+
     /// Records that `peer` has applied the log up to the index `applied`.
     pub fn on_poll<S: LogStore>(&mut self, cx: &Context<S>, peer: PeerId, applied: u64) {
         if self.is_waiting() && committed_end(cx).is_some_and(|end| applied <= end) {

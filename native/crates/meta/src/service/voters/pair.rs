@@ -112,8 +112,7 @@ impl<S: LogStore> MetaService<S> {
     /// or has lost its log.
     pub fn vouch(&mut self, now: Now) -> bool {
         self.cx.set_time(now);
-        let is_behind = self.lone_start.is_waiting() && !self.is_state_logged();
-        let is_outdated = is_behind || self.lost_log();
+        let is_outdated = self.lone_start.is_behind(&self.cx) || self.lost_log();
         mutant!(OutdatedPeerVouched => let is_outdated = false);
         if is_outdated {
             return false;
@@ -142,7 +141,7 @@ impl<S: LogStore> MetaService<S> {
                 return Ok(Err(NotAlone::StorageDecides));
             }
             // It has followed a peer that knows of a later time.
-            if !self.is_state_logged() {
+            if self.lone_start.is_behind(&self.cx) {
                 return Ok(Err(NotAlone::NotEligible));
             }
             self.lone_start.confirm();
