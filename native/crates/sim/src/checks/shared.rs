@@ -39,6 +39,10 @@ pub struct Ledger {
     unanswered: BTreeMap<u64, u64>,
     /// The values whose clients have a successful reply.
     answered: BTreeSet<u64>,
+    /// The values that were unanswered when their forwarder was suspended (rule B12).
+    repeatable: BTreeSet<u64>,
+    /// The value that has last entered each head, by head and sector. It is 0 for zeros.
+    last_entered: BTreeMap<(u64, u64), u64>,
 }
 
 impl Ledger {
@@ -56,6 +60,26 @@ impl Ledger {
             self.unanswered.insert(op_id, value);
             self.late.extend(self.completed.contains_key(&attachment).then_some(op_id));
         }
+    }
+
+    /// Records that the unanswered writes of an attachment may be repeated.
+    pub fn note_suspension(&mut self, attachment: AttachmentId) {
+        let is_own = |value: &&u64| self.writers[*value] == attachment;
+        self.repeatable.extend(self.unanswered.values().filter(is_own));
+    }
+
+    /// Records a write that enters a head. Returns whether it replaces nothing but its own value there.
+    fn note_entry(&mut self, head: u64, op: &ClientOp) -> bool {
+        let value = written_value(op).unwrap_or(0);
+        let bytes = op.range();
+        let sectors = bytes.start / SECTOR_BYTES as u64..bytes.end / SECTOR_BYTES as u64;
+        if value == 0 {
+            let written = self.last_entered.range_mut((head, sectors.start)..(head, sectors.end));
+            written.for_each(|(_, last)| *last = 0);
+            return false;
+        }
+        let replaced = sectors.map(|sector| self.last_entered.insert((head, sector), value));
+        replaced.filter(|last| *last != Some(value)).count() == 0
     }
 
     /// Returns whether the attachment of an endpoint has ever been out of the roster.
@@ -83,7 +107,8 @@ impl Ledger {
     /// told apart.
     pub fn may_be_resent(&self, value: u64, cx: &Context) -> bool {
         let heads = self.entered.range((value, 0)..=(value, u64::MAX));
-        cx.plan.shared.is_some() && (value == 0 || heads.count() > 1)
+        cx.plan.shared.is_some()
+            && (value == 0 || heads.count() > 1 || self.repeatable.contains(&value))
     }
 
     pub fn check_forwarded_result(&mut self, id: u64, op_id: u64, result: &OpResult, cx: &Context) {
@@ -142,9 +167,11 @@ impl Checks {
         }
     }
 
-    /// Checks that a write enters each head once, and the newest head only while it is unobserved.
+    /// Checks that a write enters each head once, and the newest head only while it is unobserved. After a
+    /// suspension, it may enter again where that changes nothing.
     pub fn check_submitted(&mut self, head: u64, op_id: u64, op: &ClientOp, cx: &Context) {
         self.ledger.submitted.insert((head, op_id));
+        let changes_nothing = op.is_write() && self.ledger.note_entry(head, op);
         let (Some(value), Some(process)) = (written_value(op), cx.heads.get(&head)) else {
             return;
         };
@@ -155,11 +182,15 @@ impl Checks {
         self.ledger.running.insert((head, op_id), value);
         let is_answered = self.ledger.answered.contains(&value);
         let applied = self.ledger.applied.get(&value).copied();
-        if !self.ledger.entered.insert((value, head)) {
+        let is_repeatable = self.ledger.repeatable.contains(&value);
+        let is_first = self.ledger.entered.insert((value, head));
+        let is_harmless = is_repeatable && changes_nothing;
+        if !is_first && !is_harmless {
             cx.fail(format!("the write of {value} entered head {head} twice"));
         } else if is_newest && is_answered {
             cx.fail(format!("the write of {value} is applied again after its client's reply"));
         } else if is_newest
+            && !is_repeatable
             && applied.is_some_and(|time| self.snapshots.has_snapshot_after(volume, time))
         {
             cx.fail(format!("the write of {value} is applied again after a snapshot"));

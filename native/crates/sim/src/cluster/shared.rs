@@ -109,6 +109,9 @@ impl SimCluster {
         if let SharedEvent::Roster(roster) = &event {
             endpoint.size_bytes = roster.size_bytes;
         }
+        if matches!(event, SharedEvent::Suspend) {
+            self.checks.ledger.note_suspension((endpoint.volume, endpoint.generation));
+        }
         let mut commands = Vec::new();
         endpoint.machine.handle(local_us, event, &mut commands);
         endpoint.commands.extend(commands);
