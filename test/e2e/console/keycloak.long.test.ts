@@ -1,4 +1,4 @@
-// Signs in through a real Keycloak, whose client and groups are taken from the guide. It requires PKCE.
+// Signs in through a real Keycloak, with the example client and the guide's groups. It requires PKCE.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -16,6 +16,7 @@ import { before } from '../../helpers/before.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { type RemoteFixture, startRemoteApi } from '../../helpers/fixtures/remote-fixture.ts'
+import { codeBlocks } from '../../helpers/guide.ts'
 import { Keycloak, password } from '../../helpers/keycloak.ts'
 import { runShoal, shoalPath } from '../../helpers/run-shoal.ts'
 import { until } from '../../helpers/until.ts'
@@ -23,11 +24,9 @@ import { until } from '../../helpers/until.ts'
 const test = suite('Keycloak')
 const keycloak = new Keycloak()
 const dir = mkdtempSync(join(tmpdir(), 'shoal-keycloak-'))
-const guide = readFileSync(join(packageRoot, 'docs/operating/access.md'), 'utf8')
-const block = (language: string) =>
-  guide.split('### Keycloak')[1]!.split(`\`\`\`${language}`)[1]!.split('```')[0]!
-const client = JSON.parse(block('json'))
-const { groups } = parse(block('toml')).oidc as { groups: Record<string, string> }
+const [settings] = codeBlocks('docs/operating/access.md', 'Keycloak')
+const client = JSON.parse(readFileSync(join(packageRoot, 'examples/keycloak/shoal.json'), 'utf8'))
+const { groups } = parse(settings!).oidc as { groups: Record<string, string> }
 const peers: RemoteFixture[] = []
 
 function user(username: string, memberOf: string, realmRoles: string[] = []) {
