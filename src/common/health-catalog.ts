@@ -107,7 +107,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   ],
   client_fenced: [
     'warning',
-    'volumes.md#old-clients',
+    'old-clients.md',
     'A process keeps trying to use a volume although it has lost its export, or has tried to write beside another process. It is refused.',
   ],
   clock_skew: [
@@ -153,7 +153,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   ],
   device_stuck: [
     'error',
-    'volumes.md#when-a-device-is-stuck',
+    'devices.md#when-a-device-is-stuck',
     'The kernel does not release a ublk device from an earlier data process, so its I/O is blocked. After a forced detach, this is only a warning.',
   ],
   disk_backing_full: [
@@ -236,7 +236,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   ],
   docker_not_encrypted: [
     'error',
-    'containers.md#docker',
+    'containers.md#the-docker-plugin',
     'Podman was asked for an encrypted volume, and has mounted a plain one of that name.',
   ],
   domain_ignored: [
@@ -281,7 +281,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   ],
   file_system_stopped: [
     'error',
-    'volumes.md#when-a-file-system-stops',
+    'devices.md#when-a-file-system-stops',
     'A file system on a peer has stopped writing after an error.',
   ],
   flapping: [
@@ -367,7 +367,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   ],
   mapping_stale: [
     'warning',
-    'volumes.md#attach-it-as-a-block-device',
+    'devices.md#when-a-device-is-busy',
     'A forced detach has left a logical volume, a LUKS device or an array on the dead device.',
   ],
   margin_lost: [
@@ -384,7 +384,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   mirror_late: ['warning', 'mirrors.md#watch-a-mirror', 'A mirror has missed two intervals.'],
   mount_missing: [
     'error',
-    'volumes.md#after-a-reboot',
+    'devices.md#mounts-after-a-reboot',
     'A volume that was mounted with `--persist` is not available at its directory.',
   ],
   movement_no_space: [
@@ -546,7 +546,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   ],
   reserved_names_full: [
     'warning',
-    'volumes.md#reused-names',
+    'old-clients.md#reused-names',
     'The table of reserved names is nearly full. Release names with `shoal export reserved release`.',
   ],
   reset_skipped: [
