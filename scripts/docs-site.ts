@@ -1,9 +1,11 @@
 // Arranges the documents as the source of an mdBook in DIR. scripts/docs calls it.
-// The documents are written to be read in the repository, so this derives the table of contents, and
-// redirects the links that leave the site. Usage: docs-site.ts DIR
+// The documents are written to be read in the repository, so this derives the table of contents and the
+// list of cluster commands, and redirects the links that leave the site.
+// Usage: docs-site.ts DIR
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { packageRoot } from '../src/common/version.ts'
+import { commandsPage, commandTablePath } from './reference/cluster-commands.ts'
 
 const out = process.argv[2]!
 const sourceUrl = process.env.SHOAL_SOURCE_URL ?? `file://${packageRoot}`
@@ -15,7 +17,6 @@ const files = readdirSync(join(packageRoot, 'docs'), { recursive: true, withFile
   .map(entry => relative(packageRoot, join(entry.parentPath, entry.name)))
   .sort()
 const documents = files.filter(path => path.endsWith('.md'))
-const pagesIn = (dir: string) => documents.filter(path => dirname(path) === dir)
 
 const pages = new Map(
   ['README.md', 'SECURITY.md', 'CHANGELOG.md', 'CONTRIBUTING.md', ...documents].map(path => [
@@ -23,6 +24,11 @@ const pages = new Map(
     read(path),
   ]),
 )
+/** The page that stands for the table of commands, in the site alone. */
+const commandsPath = join('docs/internals/formats', 'meta-commands.md')
+pages.set(commandsPath, commandsPage())
+
+const pagesIn = (dir: string) => [...pages.keys()].filter(path => dirname(path) === dir).sort()
 const titleOf = (path: string) => /^# (.+)/m.exec(pages.get(path)!)![1]!
 
 /** mdBook renames a README to the index of its folder, but does not change the links to it. */
@@ -30,6 +36,7 @@ const siteName = (path: string) => path.replace(/README\.md$/, 'index.md')
 
 function redirect(page: string, target: string): string {
   const path = join(dirname(page), target).replace(/\/$/, '')
+  if (path === commandTablePath) return relative(dirname(page), commandsPath)
   const inSite = [path, `${path}/README.md`].find(one => pages.has(one) || files.includes(one))
   if (inSite) return relative(dirname(page), siteName(inSite))
   if (existsSync(join(packageRoot, path))) return `${sourceUrl}/${path}`

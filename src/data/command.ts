@@ -1,5 +1,5 @@
 // The commands that change the cluster state, and their outcomes
-// (docs/internals/formats/meta-commands.md). The types are generated from Rust; this module re-exports
+// (native/crates/state/src/command.rs). The types are generated from Rust; this module re-exports
 // them and adds constructors for the commands that have many optional fields.
 import type { Applied, Command, PgResult } from './generated/command.ts'
 

@@ -1,8 +1,7 @@
-//! Generates the TypeScript declarations in `src/data/generated/` and the command reference in
-//! `docs/internals/formats/meta-commands.md` from the Rust types.
+//! Generates the TypeScript declarations in `src/data/generated/` from the Rust types.
 //!
-//! The tests fail when a checked-in file is stale. With `SHOAL_GOLDEN=write` they rewrite it
-//! instead; `npm run fix` runs them that way and then formats the result.
+//! The test fails when a checked-in file is stale. With `SHOAL_GOLDEN=write` it rewrites the file
+//! instead; `npm run fix` runs it that way and then formats the result.
 
 use std::any::TypeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -180,28 +179,4 @@ fn typescript_declarations_are_current() {
         file.add::<rescue::Listing>();
         file.add::<rescue::Extracted>();
     });
-}
-
-#[test]
-fn command_reference_is_current() {
-    let mut text = String::from(
-        "# Cluster commands\n\n\
-         Generated from the table in `native/crates/state/src/command.rs`. Do not edit: run \
-         `npm run fix`.\n\n\
-         Fields are listed in the order of their binary encoding, and `?` marks an optional one. \
-         [meta.md](meta.md) describes\nthe encoding, and rule numbers refer to \
-         [protocol.md](../protocol.md).\n\n\
-         | tag | command | description |\n|--:|---|---|\n",
-    );
-    for command in COMMANDS {
-        let field = |(name, rust_type): &(&str, &str)| {
-            format!("{name}{}", if rust_type.starts_with("Option") { "?" } else { "" })
-        };
-        let fields = Vec::from_iter(command.fields.iter().map(field)).join(", ");
-        let tag = command.tag;
-        let name = json_name(command);
-        let docs = command.docs.concat();
-        writeln!(text, "| {tag} | `{name} {{{fields}}}` |{docs} |").unwrap();
-    }
-    check("docs/internals/formats/meta-commands.md", &text);
 }

@@ -4,7 +4,8 @@
 //! Each row of the table declares a command's tag, its fields in encoding order, and its handler: a
 //! method of a table, or of a type that `apply/handlers.rs` declares.
 //! The JSON form, the binary codec and the dispatcher follow from the row, and `npm run fix`
-//! generates the TypeScript type and `docs/internals/formats/meta-commands.md` from it.
+//! generates the TypeScript type from it. `scripts/reference/cluster-commands.ts` lists the rows
+//! for the documentation site.
 //!
 //! A command's tag is stored in the log and is permanent; 117 and 118 are retired. A new row starts with `TAG since LEVEL`, and a
 //! new field is written `name since LEVEL: Type`. The command's level follows from these.

@@ -9,8 +9,6 @@ pub struct CommandInfo {
     pub name: &'static str,
     /// The lines of the command's doc comment.
     pub docs: &'static [&'static str],
-    /// The JSON name and the Rust type of each field, in encoding order.
-    pub fields: &'static [(&'static str, &'static str)],
 }
 
 /// A row is `TAG => Variant { field: Type, ... } => handler expression;`. The expression sees each
@@ -70,7 +68,6 @@ macro_rules! commands {
             tag: $tag,
             name: [$($json_name,)? stringify!($variant)][0],
             docs: &[$($doc),+],
-            fields: &[ $( ([$($json_field,)? stringify!($field)][0], stringify!($type)) ),* ],
         } ),* ];
     };
 }
