@@ -5,7 +5,7 @@ import * as assert from 'uvu/assert'
 import { isActive } from '../../src/data/state.ts'
 import type { TaskOutcome } from '../../src/state/documents/tasks.ts'
 import { sharesOf, withOutcome } from '../../src/state/exports/shares.ts'
-import { workloadWrite } from '../../src/state/exports/workloads.ts'
+import { workloadsOf, workloadWrite } from '../../src/state/exports/workloads.ts'
 import { ageKey } from './actors/backups.ts'
 import { setUp } from './group-site.ts'
 import { job, type Site } from './site.ts'
@@ -98,6 +98,27 @@ export const simulatedScenarios: Record<string, SimulatedScenario> = {
     return {
       start: () => stage.call(cluster, 'service.create', { body }),
       check: ({ state, result }) => assert.equal([state, typeof result?.peer], ['done', 'string']),
+    }
+  },
+  'reset_clones of a running service': async site => {
+    const { stage, cluster } = site
+    await stage.createVolume(cluster, 'db')
+    await stage.require(cluster, 'volume.clone_current', {
+      params: { name: 'db' },
+      body: { names: ['dev'] },
+    })
+    const body = { name: 'pg', kind: 'unit' as const, target: 'db.service', volumes: ['dev'] }
+    await stage.require(cluster, 'service.create', { body })
+    cluster.storage.write(cluster.state.volumes.find(one => one.name === 'dev')!, 0, 999)
+    return {
+      start: () => stage.call(cluster, 'volume.reset', { body: { volumes: ['dev'] } }),
+      check: ({ state }) => {
+        const { is_enabled } = workloadsOf(cluster.state)[0]!.settings
+        assert.equal(
+          [state, is_enabled, contentOf(site, 'dev')],
+          ['done', true, contentOf(site, 'db')],
+        )
+      },
     }
   },
   'restore of a group': restoreOfGroup(false),
