@@ -128,6 +128,7 @@ test("a developer's branch is fresh each night, unless it is in use or the grant
       await site.pass(1)
       return content('dev-a') === content('db')
     }
+    await site.world.settle()
     const { reply } = await asDeveloper('volume.reset', { body: { volumes: ['dev-a'] } })
     assert.match(reply!.volumes[0]!.snapshot!, 'db@nightly-')
     assert.ok(await isFreshNextDay())
