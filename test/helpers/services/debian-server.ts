@@ -65,14 +65,16 @@ const install = `echo $NAME >etc/hostname; echo "127.0.0.1 localhost $NAME" >etc
     {fstrim,e2scrub_all,apt-daily,apt-daily-upgrade,dpkg-db-backup}.timer \\
     {e2scrub_reap,console-getty,getty-static,lxc-net,lxc-monitord,nftables,apparmor}.service
   do ln -s /dev/null etc/systemd/system/$unit; done
-  systemctl --root=. --quiet disable mariadb docker.service docker.socket containerd
+  systemctl --root=. --quiet disable docker.service docker.socket containerd
+  rm -f etc/systemd/system/*.wants/mariadb.service
   sed '/^Limit[NM]/d' "$CHECKOUT/systemd/shoal.service" >etc/systemd/system/shoal.service
   cp -r "$CHECKOUT"/systemd/{shoal-*,docker-.scope.d} etc/systemd/system/
   mkdir -p etc/containers/systemd; cp -r "$CHECKOUT/systemd/container.d" etc/containers/systemd/
   systemctl --root=. --quiet enable shoal
   ln -s /opt/shoal/bin/shoal usr/local/bin/shoal
   mkdir -p etc/shoal
-  printf '[data]\\nio_threads = 1\\npoll_us = 0\\nmemory = "128MiB"\\n' >etc/shoal/shoal.toml`
+  printf '[data]\\nio_threads = 1\\npoll_us = 0\\nmemory = "128MiB"\\n' >etc/shoal/shoal.toml
+  printf %s "$SETTINGS" >>etc/shoal/shoal.toml`
 
 /** Runs as the first process of the new namespaces. It waits for the network before it becomes systemd. */
 const boot = `hostname $NAME
@@ -109,6 +111,8 @@ const environment = [
 export class DebianServer implements TestServer {
   readonly name: string
   readonly disk = '/disks/disk'
+  /** Further sections of its shoal.toml. Set them before its first boot. */
+  settings = ''
   readonly #number: number
   readonly #dir: string
   readonly #group: string
@@ -133,7 +137,12 @@ export class DebianServer implements TestServer {
   async boot(): Promise<void> {
     const { name } = this
     mkdirSync(this.#group)
-    const paths = { DIR: this.#dir, TREE: this.#tree, CHECKOUT: packageRoot }
+    const paths = {
+      SETTINGS: this.settings,
+      DIR: this.#dir,
+      TREE: this.#tree,
+      CHECKOUT: packageRoot,
+    }
     const env = { ...process.env, ...paths, NAME: name, PROGRAM: process.env.SHOAL_TEST_PROGRAM }
     const start = ['unshare', ...namespaces, '--fork', 'bash', '-ec', boot]
     const args = ['-c', 'echo $$ >"$0/cgroup.procs"; exec "$@"', this.#group, ...start]
