@@ -148,6 +148,14 @@ test('each loop has work in loop-work.ts, unless no request can outdate what it 
   )
 })
 
+test('a new policy is planned again if a disk is drained before its commit', async () => {
+  const fault = await loops.overtakeRequest(
+    titled('policy.create'),
+    'count the errors of the disks',
+  )
+  assert.is(fault, null)
+})
+
 const overtakenLoops = [
   ['run the schedules', 'schedule.remove'],
   ['run the schedules', 'backup.unschedule'],

@@ -2,6 +2,7 @@
 // table of PGs; this service creates both. Changes that can move data go through
 // `PlacementService`.
 
+import { isDeepStrictEqual } from 'node:util'
 import { defaultMinInSync, defaultMinShards, defaults } from '../../../common/defaults.ts'
 import { parseErasureCode } from '../../../common/erasure-code.ts'
 import { ShoalError } from '../../../common/errors.ts'
@@ -40,6 +41,9 @@ import { checkMinInSync } from './min-in-sync.ts'
 import { allowedPgCount } from './pg-count.ts'
 import { policyStore } from './settings.ts'
 import { stretched } from './stretch.ts'
+
+/** The most plans that one request makes for a new policy. */
+const plansMax = 8
 
 /** 4 MiB of 4 KiB blocks: one extent, the unit of placement. */
 const blocksPerExtent = 1024
@@ -103,9 +107,11 @@ export class Policies {
    *   or the policy cannot be placed.
    */
   async create(wanted: NewPolicy): Promise<PolicyView> {
-    return this.#cluster.provided(
-      state => prepareCreation(state, wanted),
-      ({ base, shaped, replaces }) => this.#create(base, shaped, { replaces }),
+    return replanning(() =>
+      this.#cluster.provided(
+        state => prepareCreation(state, wanted),
+        ({ base, shaped, replaces }) => this.#create(base, shaped, { replaces }),
+      ),
     )
   }
 
@@ -114,10 +120,12 @@ export class Policies {
    * already, or no disk in service.
    */
   async createDefault(): Promise<PolicyView | null> {
-    const state = await this.#cluster.state()
-    const wanted = defaultPolicyOf(state)
-    if (!wanted) return null
-    return this.#create(state, wanted, { isAutomatic: true }).catch(thrown => {
+    const create = async () => {
+      const state = await this.#cluster.state()
+      const wanted = defaultPolicyOf(state)
+      return wanted ? this.#create(state, wanted, { isAutomatic: true }) : null
+    }
+    return replanning(create).catch(thrown => {
       // Another request has just created it.
       if (thrown instanceof ShoalError && thrown.code === 'exists') return null
       throw thrown
@@ -153,16 +161,19 @@ export class Policies {
       const view = policyView(draft, findPolicy(draft, name))
       return { ...view, settings: { ...view.settings, ...settings } }
     }
-    const created = await this.#cluster.change(now => ({
-      writes: [
-        ...(replaces === undefined ? [] : [{ type: 'delete_policy', policy: replaces } as const]),
-        { type: 'create_policy', policy: record },
-        ...completionOf(createdId, rules, follows_disks, isAutomatic),
-        ...storeClassRule(now, createdId, wanted.class),
-        ...policyStore.initialize(now, createdId, settings),
-      ],
-      reply: (commit: Commit) => commit.state,
-    }))
+    const created = await this.#cluster.change(now => {
+      requireSameTopology(state, now)
+      return {
+        writes: [
+          ...(replaces === undefined ? [] : [{ type: 'delete_policy', policy: replaces } as const]),
+          { type: 'create_policy', policy: record },
+          ...completionOf(createdId, rules, follows_disks, isAutomatic),
+          ...storeClassRule(now, createdId, wanted.class),
+          ...policyStore.initialize(now, createdId, settings),
+        ],
+        reply: (commit: Commit) => commit.state,
+      }
+    })
     const { id } = findPolicy(created, name)
     const after = (await this.#place(id)) ?? created
     return this.#view(after, policyById(after, id))
@@ -253,6 +264,27 @@ function prepareCreation(state: ClusterState, wanted: NewPolicy) {
   const parsed = { ...wanted, class: rule, copies }
   const shaped = wanted.stretch ? stretched(state, parsed, wanted.stretch) : parsed
   return { base: { ...state, policies: others }, shaped, replaces: taken?.id }
+}
+
+/** Placing a policy is too slow for a transaction, so its commit checks what the plan was made for. */
+function requireSameTopology(planned: ClusterState, now: ClusterState): void {
+  if (isDeepStrictEqual([planned.peers, planned.disks], [now.peers, now.disks])) return
+  throw new ShoalError('conflict', 'the disks kept changing while the policy was planned', {
+    next: 'retry',
+    data: { is_outdated: true },
+  })
+}
+
+/** Runs `create` again if its plan has become outdated. */
+async function replanning<T>(create: () => Promise<T>): Promise<T> {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await create()
+    } catch (thrown) {
+      const isOutdated = thrown instanceof ShoalError && thrown.data?.is_outdated
+      if (!isOutdated || attempt === plansMax) throw thrown
+    }
+  }
 }
 
 /** Returns the parts of a new policy, and the state in which it has the ID `id`. */
