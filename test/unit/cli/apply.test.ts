@@ -351,7 +351,7 @@ test('each key that a dump omits is compared, or only steers a creation', () => 
     /^service\.serve_on$/,
     /^backup_target\.(peer_credentials|virtual_hosted)$/,
   ]
-  const steering = /\.(allow_short|decrypt|format|mkfs|snapshot)$/
+  const steering = /\.(allow_short|decrypt|format|mkfs|snapshot)$|^volume\.at$/
   const ignored = kinds.flatMap(({ section, fields, secrets = [] }) =>
     Object.keys(fields)
       .filter(key => fields[key]!.isWriteOnly && !secrets.includes(key))
