@@ -35,7 +35,8 @@ export const unsimulated: Record<string, string[]> = {
   'There is no TLS.': words('set_api_endpoint set_api_ca set_api_certificate'),
   'The only rotation of the authority ends with the switch.': words('withdraw_authority'),
   'Only the crate `runtime` proposes them, which does real I/O.': words(`
-    request_scrub record_scrub_result record_lost_blocks clear_lost_blocks record_failed_join`),
+    request_scrub record_scrub_result record_lost_blocks clear_lost_blocks mark_disputed
+    record_failed_join`),
   'They need an iSCSI gateway, or the clients of an export.': words(`
     set_portal report_portal add_host_secrets create_target update_target delete_target attach_gateway
     hold_name reuse_name`),
