@@ -18,6 +18,7 @@ import {
 } from '../../filesystems/mount-table.ts'
 import { hasStopped, stoppedText } from '../../filesystems/stopped.ts'
 import { readUsage } from '../../filesystems/usage.ts'
+import { isDisposable } from '../../state/documents/disposable.ts'
 import { growthLimitOf } from '../../state/documents/growth-limits.ts'
 import { volumeWithId } from '../../state/lookups.ts'
 import { FillHistory } from './fill-history.ts'
@@ -41,6 +42,7 @@ interface Watched {
   history: FillHistory
   growth: Growth
   stop: 'no' | 'found' | 'recorded'
+  isDisposable?: boolean
 }
 
 const checkMs = 10_000
@@ -155,6 +157,7 @@ export class MountWatch {
     const usage = isMeasured ? await readUsage(mount) : null
     entry.usage = usage
     const [volume, bytes] = [volumeWithId(state, id), await deviceBytes(device.path)]
+    entry.isDisposable = volume && isDisposable(state, volume)
     if (!usage || !volume || bytes === null) return false
     entry.history.add(usage, this.#init.clock.monotonicMs())
     const { bytesPerSecond } = entry.history
@@ -198,9 +201,9 @@ function remedyFor({ volume }: Watched): string {
   return `delete files, or: shoal volume resize ${volume} SIZE`
 }
 
-function stoppedFinding({ volume, dir }: Watched): MachineFinding {
+function stoppedFinding({ volume, dir, isDisposable }: Watched): MachineFinding {
   return {
-    health: 'error',
+    health: isDisposable ? 'warn' : 'error',
     code: 'file_system_stopped',
     message: `the file system of ${volume} at ${dir} ${stoppedText}`,
     next:
