@@ -78,3 +78,9 @@ export async function simulate(script: (site: Site) => Promise<void>): Promise<v
   if (errors.length > 0) throw errors[0]
   assert.equal(site.world.violation, null)
 }
+
+/** Puts a new cluster at the level of release 3.0. */
+export async function useLevel5({ cluster, world }: Site): Promise<void> {
+  cluster.state = { ...cluster.state, level: 5 }
+  await world.pass(0)
+}

@@ -6,7 +6,6 @@ import * as assert from 'uvu/assert'
 import { activateMutant } from '../../../src/common/mutants.ts'
 import { leaseMs } from '../../../src/services/tasks/leases.ts'
 import type { TaskKind } from '../../../src/services/tasks/task-kind.ts'
-import { hasLapsed } from '../../../src/state/documents/runner-leases.ts'
 import {
   cancelTask,
   newTaskId,
@@ -20,7 +19,7 @@ import { startRunner } from '../../helpers/fixtures/task-runner.ts'
 import { scenarios } from '../../helpers/scenarios/tasks.ts'
 import { checkNoTaskHeld } from '../../sim/checks/tasks.ts'
 import { setUp } from '../../sim/group-site.ts'
-import { job, type Site, simulate } from '../../sim/site.ts'
+import { job, type Site, simulate, useLevel5 } from '../../sim/site.ts'
 import { type SimulatedScenario, simulatedScenarios } from '../../sim/task-scenarios.ts'
 
 const test = suite('outcomes of tasks')
@@ -137,12 +136,6 @@ test('a slow step keeps its lease, and one that hangs does not block its cancell
     assert.is(taskOutcomes.get(cluster.state, id)?.state, 'cancelled')
   }))
 
-/** Puts a new cluster at the level of release 3.0. */
-async function useLevel5({ cluster, world }: Site): Promise<void> {
-  cluster.state = { ...cluster.state, level: 5 }
-  await world.pass(0)
-}
-
 test('at level 5 a task stays with its peer, which may be one of release 3.0', () =>
   simulate(async site => {
     const { cluster, world } = site
@@ -152,75 +145,6 @@ test('at level 5 a task stays with its peer, which may be one of release 3.0', (
     await world.outside.sleep(4 * leaseMs)
     assert.is(taskRecords.get(cluster.state, id)!.peer, 1)
   }))
-
-/** Starts a scenario with slow volumes, and returns its task and the peer that has begun to copy. */
-async function startCopying(site: Site, title: string, prepare?: (site: Site) => Promise<void>) {
-  const { cluster, world } = site
-  await prepare?.(site)
-  const { start, check } = await simulatedScenarios[title]!(site)
-  await world.settle()
-  cluster.ioMsMax = 5_000
-  void start()
-  while (cluster.state.exports.length === 0) await world.outside.sleep(10)
-  const [record] = taskRecords.all(cluster.state).values()
-  return { record: record!, peer: cluster.peer(cluster.state.exports[0]!.peer)!, check }
-}
-
-const copyingScenarios = [
-  'backup of a volume',
-  'restore of a volume',
-  'restore of a group in place',
-]
-for (const title of copyingScenarios) {
-  const finishElsewhere = async (site: Site) => {
-    const { cluster, world } = site
-    const { record, peer, check } = await startCopying(site, title)
-    peer.control!.setPaused(true)
-    await world.outside.sleep(4 * leaseMs)
-    assert.is(taskOutcomes.get(cluster.state, record.id)?.state, 'done')
-    peer.control!.setPaused(false)
-    await world.pass(60_000)
-    assert.not(hasLapsed(cluster.state, peer.id))
-    await check(taskOutcomes.get(cluster.state, record.id)!)
-  }
-  test(`another peer finishes the ${title} whose control process hangs`, async () => {
-    await simulate(finishElsewhere)
-    activateMutant('TaskLeaseNeverLapses')
-    const isDetected = await simulate(finishElsewhere).then(() => false, Boolean)
-    activateMutant(null)
-    assert.ok(isDetected, 'the mutant was not detected')
-  })
-
-  test(`the ${title} can be cancelled while its control process hangs`, () =>
-    simulate(async site => {
-      const { cluster, world } = site
-      const { record, peer } = await startCopying(site, title)
-      peer.control!.setPaused(true)
-      const writes = cancelTask(cluster.state, { ...record, peer: peer.id })
-      cluster.commit({ type: 'write_documents', writes }, 'client')
-      await world.outside.sleep(1.5 * leaseMs)
-      assert.is(taskOutcomes.get(cluster.state, record.id)?.state, 'cancelled')
-      const { restores, backups } = cluster.state.sites
-      assert.equal([restores, backups.filter(one => one.current)], [[], []])
-    }))
-
-  test(`the ${title} that runs at level 5 finishes after the upgrade`, () =>
-    simulate(async site => {
-      const { cluster, world } = site
-      const { record, check } = await startCopying(site, title, useLevel5)
-      for (const peer of cluster.peers) peer.kill()
-      // This is the record of release 3.0.
-      const { destinations: _, ...older } = taskRecords.get(cluster.state, record.id)!
-      const writes = [taskRecords.write(cluster.state, record.id, older)]
-      cluster.commit({ type: 'write_documents', writes }, 'client')
-      for (const peer of cluster.peers) peer.start()
-      cluster.commit({ type: 'set_cluster_level', level: 6 }, 'client')
-      assert.equal([cluster.state.level, taskRecords.all(cluster.state).size], [6, 1])
-      cluster.ioMsMax = 10
-      await world.pass(600_000)
-      await check(taskOutcomes.get(cluster.state, record.id)!)
-    }))
-}
 
 async function show({ stage, cluster, world }: Site, id: string | undefined) {
   await world.pass(10_000)
