@@ -208,9 +208,9 @@ export const snapshotRoutes = {
     {
       endpoint: 'POST /v1/snapshots/:name/rename',
       role: 'operator',
-      summary: 'Rename a snapshot',
+      summary: 'Give a snapshot a new name after the @',
       params: BySnapshot,
-      body: Type.Object({ name: Type.String({ description: 'the new name after the @' }) }),
+      body: Model('VolumeRenameRequest', { name: Type.String() }),
       reply: SnapshotSchema,
     },
     ({ services, params, body }) => services.snapshotEdits.rename(params.name, body.name),

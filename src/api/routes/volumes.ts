@@ -266,7 +266,7 @@ export const volumeRoutes = {
       role: 'operator',
       summary: 'Rename a volume',
       params: ByName,
-      body: Type.Object({
+      body: Model('VolumeRenameRequest', {
         name: Type.String(),
         force: Type.Optional(
           Type.Boolean({ description: 'rename even if the volume is exported or attached' }),
