@@ -130,7 +130,7 @@ test('a change that finishes just before its cancellation is not called cancelle
     volumes[0]!.conversion = { phase: 'copying', policy: 2, lineage: 9, layer: 9 }
   })
   data.overrides.set('propose', ({ command }) => {
-    if ((command as Command).type === 'cancel_task') data.state!.volumes[0]!.conversion = null
+    if (JSON.stringify(command).includes('"cancel_task"')) data.state!.volumes[0]!.conversion = null
     return { outcome: data.apply(command as Command), index: data.state!.index }
   })
   const params = { id: 'convert-db' }

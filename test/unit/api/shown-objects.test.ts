@@ -147,8 +147,13 @@ test('no command has a prompt of its own', () => {
     .filter(name =>
       /import .*\bconfirm\b.*\/confirm\.ts/.test(readFileSync(join(src, name), 'utf8')),
     )
-  // The second asks before there is a cluster, and so before any object has a name.
-  assert.equal(asking.sort(), ['cli/base-command.ts', 'cli/first-membership.ts'])
+  // The second asks before there is a cluster, and so before any object has a name. The third asks
+  // about units and directories of its machine, and uses no daemon.
+  assert.equal(asking.sort(), [
+    'cli/base-command.ts',
+    'cli/first-membership.ts',
+    'commands/service/allow.ts',
+  ])
 })
 
 test.run()
