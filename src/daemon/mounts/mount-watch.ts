@@ -202,14 +202,15 @@ function remedyFor({ volume }: Watched): string {
 }
 
 function stoppedFinding({ volume, dir, isDisposable }: Watched): MachineFinding {
-  return {
-    health: isDisposable ? 'warn' : 'error',
+  const finding: MachineFinding = {
+    health: 'error',
     code: 'file_system_stopped',
     message: `the file system of ${volume} at ${dir} ${stoppedText}`,
     next:
       'correct the cause and stop its users; a new container or pod then mounts it again, ' +
       `and so does: shoal mount ${volume} ${shellQuote(dir)}`,
   }
+  return isDisposable ? { ...finding, health: 'warn' } : finding
 }
 
 function fillFinding(entry: Watched): MachineFinding {

@@ -151,6 +151,8 @@ test('every file that creates volumes for a platform is tested here', () => {
     .filter(one => one.isFile())
     .map(one => join(one.parentPath, one.name))
     .filter(path => creation.test(readFileSync(path, 'utf8')))
+    // That one serves `volume create --copy-from`, and never leaves an empty volume under the name.
+    .filter(path => !path.endsWith('/mount/filled-volume.ts'))
   const tested = Object.keys(creators).map(path => join(packageRoot, path))
   assert.equal(found.sort(), tested)
 })
