@@ -255,11 +255,11 @@ test('an aborted group is begun again, and abandoned when its caller goes', asyn
   const caller = new AbortController()
   const seen: string[] = []
   fixture.data.overrides.set('propose', ({ command }) => {
-    const { type } = command as { type: string }
+    const { type, commands } = command as { type: string; commands?: { type: string }[] }
     const outcome = fixture.data.apply(command as never)
     // The history records the export in the background, at any time.
     if (type === 'record_requests') return { outcome, index: 1 }
-    seen.push(type)
+    seen.push(...(commands?.map(one => one.type) ?? [type]))
     const [group] = fixture.data.state!.snapshot_groups
     if (seen.length === 1) fixture.data.apply({ type: 'abort_snapshots', group: group!.id })
     else caller.abort()
