@@ -31,6 +31,11 @@ export function isSameHistory(one: Origin, other: Origin): boolean {
   return one.lineage === other.lineage || (one.volume_id !== null && isSameVolume)
 }
 
+/** Returns why the backup of this full name is not restored as `name`, which a volume of another history has. */
+export function unrelatedNamesake(backup: string, name: string): string {
+  return `another volume has this name; delete it, or: shoal backup restore ${backup} ${name} --rollback`
+}
+
 /**
  * Returns the last backup that the newest of `all` would displace, if that newest one has no claim
  * to the volume's name. `all` is ordered oldest first. A name belongs to the history of its oldest

@@ -8,6 +8,7 @@ import { sleep } from '../../common/clock.ts'
 import { defaults } from '../../common/defaults.ts'
 import { isOutage, ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Labels } from '../../common/labels.ts'
+import { unrelatedNamesake } from '../../common/lineage.ts'
 import { mutant } from '../../common/mutants.ts'
 import {
   type Backup,
@@ -289,10 +290,7 @@ export class ClusterRestore {
       const error = `its backups are unconfirmed; to trust one: shoal backup restore ${backup.name} ${name} --with-settings`
       return { ...row, state: 'failed', error }
     }
-    if (present) {
-      const error = `another volume has this name; delete it, or: shoal backup restore ${backup.name} ${name} --rollback`
-      return { ...row, state: 'failed', error }
-    }
+    if (present) return { ...row, state: 'failed', error: unrelatedNamesake(backup.name, name) }
     // The settings in the backup apply unless the configuration is newer.
     const newer = this.saved.saved_at > (taken_at ?? '') ? entry : undefined
     return { ...row, ...(await this.#restore(name, backup, options, newer)) }

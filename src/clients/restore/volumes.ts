@@ -17,7 +17,7 @@ export interface RestoreOptions {
   suffix: string
 }
 
-/** The restore of one volume. One that `exists` was there before, whether restored or not. */
+/** The restore of one volume. One that `exists` is the backup's original, or was restored earlier. */
 export interface VolumeRestore {
   volume: string
   /** The snapshot that a restore into an existing volume leaves. */

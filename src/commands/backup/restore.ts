@@ -32,7 +32,8 @@ export default class BackupRestore extends ShoalCommand {
     'and its earlier content stays as a snapshot. VOLUME@NAME adds the backup as a new snapshot, ' +
     'and leaves the content as it is.\n\n' +
     'With --all, the newest backup of every volume in a target is restored under its own name. ' +
-    'Volumes that exist are left alone, so repeating the command continues it. With --group, all ' +
+    'Volumes that exist are left alone, so repeating the command continues it. It fails for one ' +
+    'that is neither the original nor restored from its backups. With --group, all ' +
     'volumes that were backed up at one instant with the named one are restored, by default ' +
     'from the newest backup that the target has of all of them.\n\n' +
     'With --cluster, a new cluster gets the configuration that a lost one has saved in the target, ' +

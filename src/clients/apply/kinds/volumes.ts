@@ -26,6 +26,7 @@ import * as is from '../fields.ts'
 import { type Context, defineKind, type PlacementStep, required, type Values } from '../kind.ts'
 import { settingFields, settingRisks } from '../setting-fields.ts'
 import { isWeaker } from './policies.ts'
+import { checkBackups } from './volume-backups.ts'
 import {
   awaitTask,
   checkSource,
@@ -119,9 +120,10 @@ export const volumes = defineKind({
     const note = await checkSource(wanted, context)
     if (note === undefined) required(wanted.size, 'size')
     const isForecast = wanted.thick && wanted.size !== undefined
+    const backups = note === undefined ? await checkBackups(context, wanted.name) : {}
     return {
-      note,
-      risk: await recycledRisk(context, wanted.name),
+      note: note ?? backups.note,
+      risk: (await recycledRisk(context, wanted.name)) ?? backups.risk,
       placement: isForecast ? placementOf(wanted.name, wanted) : undefined,
       volume: { ...additionOf(wanted, wanted.size ?? 0), volumes: 1 },
       run: signal => create(api, wanted, signal),

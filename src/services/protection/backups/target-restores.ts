@@ -3,6 +3,7 @@
 
 import type { Static } from 'typebox'
 import { isOutage, ShoalError, toShoalError } from '../../../common/errors.ts'
+import { isSameHistory, unrelatedNamesake } from '../../../common/lineage.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
 import { awaitVolumes } from '../../../state/documents/awaited-volumes.ts'
@@ -17,8 +18,16 @@ import {
 } from '../../../state/documents/tasks.ts'
 import type { RunningTask, TaskKind, Wait } from '../../tasks/task-kind.ts'
 import type { SiteContext } from '../jobs/job.ts'
+import { originOfVolume } from './history/lineages.ts'
 import { restoreView } from './job-views.ts'
-import { type Choice, candidatesOf, chooseAll, chooseOne, writersOf } from './restore-choice.ts'
+import {
+  type Backup,
+  type Choice,
+  candidatesOf,
+  chooseAll,
+  chooseOne,
+  writersOf,
+} from './restore-choice.ts'
 import type { Restores } from './restores.ts'
 import { noteRemark, type Remarks, withRemark } from './restoring/restore-remarks.ts'
 import type { RestoreOptions, RestoreRequest } from './restoring/restore-task.ts'
@@ -37,6 +46,9 @@ export interface NewTargetRestore extends Omit<RestoreOptions, 'snapshot'> {
   /** Is appended to the name of each original volume. */
   suffix: string
 }
+
+/** A choice, with the backups whose original or restored volume makes a restore unnecessary. */
+type Wanted = Choice & { satisfiedBy: Backup[] }
 
 type VolumeRestore = Static<typeof VolumeRestoreSchema>
 
@@ -109,7 +121,14 @@ export class TargetRestores {
   async #choose(request: NewTargetRestore) {
     const all = await this.#stored.list(request.target, null, request.prefix)
     const backups = candidatesOf(all, request)
-    return { choices: chooseAll(backups), writers: writersOf(backups) }
+    const byName = Map.groupBy(backups, one => one.volume)
+    const choices = chooseAll(backups).map((choice): Wanted => {
+      const { backup, skip } = choice
+      // If the newest backup is in doubt or damaged, the operator restores another one by its name.
+      const isUsable = !skip && backup.lineage !== null
+      return { ...choice, satisfiedBy: isUsable ? [backup] : byName.get(backup.volume)! }
+    })
+    return { choices, writers: writersOf(backups) }
   }
 
   /** Chooses again, because the record has no room for the backups. The volumes of earlier attempts exist. */
@@ -117,13 +136,18 @@ export class TargetRestores {
     const { cluster } = this.#context
     const { suffix, cluster: writer, ...options } = data.request
     const { choices, writers } = await this.#choose(data.request)
-    for (const { backup, skip } of choices) {
+    for (const { backup, skip, satisfiedBy } of choices) {
       signal.throwIfAborted()
       const name = backup.volume + suffix
-      if (skip || Object.hasOwn(data.errors, name) || volumeNamed(await cluster.state(), name))
-        continue
+      if (skip || Object.hasOwn(data.errors, name)) continue
       const note = (kind: keyof Remarks, text: string) =>
-        cluster.change(state => noteRemark(state, id, kind, name, text))
+        cluster.change(now => noteRemark(now, id, kind, name, text))
+      const state = await cluster.state()
+      if (volumeNamed(state, name)) {
+        if (!runningRow(state, name) && !continuesAny(state, name, satisfiedBy))
+          await note('errors', unrelatedNamesake(backup.name, name))
+        continue
+      }
       // Unless the operator has named a cluster, the restore checks that its backup is certainly the newest.
       const selector = { volume: backup.volume, snapshot: writer === null ? null : backup.snapshot }
       try {
@@ -185,16 +209,26 @@ function runningRow(state: ClusterState, name: string): VolumeRestore | undefine
   return { ...row, state: shown === 'waiting' ? 'running' : shown }
 }
 
+/** Returns whether the volume `name` is the original of one of `backups`, or was restored from its history. */
+function continuesAny(state: ClusterState, name: string, backups: readonly Backup[]): boolean {
+  const origin = originOfVolume(state, volumeNamed(state, name)!)
+  return backups.some(one => isSameHistory(one, origin))
+}
+
 /** Returns what the task will do about one volume. */
-function planOf(state: ClusterState, choice: Choice, suffix: string): VolumeRestore {
+function planOf(state: ClusterState, choice: Wanted, suffix: string): VolumeRestore {
   const { backup, skip, warning } = choice
   const volume = backup.volume + suffix
   const running = runningRow(state, volume)
   if (running) return running
   // The volume of that name may be the new one, and empty.
   const isSuspect = skip?.state === 'renamed' || (skip?.isDisplacing && suffix === '')
-  if (volumeNamed(state, volume) && !isSuspect)
-    return { volume, backup: null, state: 'exists', error: null }
+  if (volumeNamed(state, volume) && !isSuspect) {
+    if (continuesAny(state, volume, choice.satisfiedBy))
+      return { volume, backup: null, state: 'exists', error: null }
+    const error = skip?.why ?? unrelatedNamesake(backup.name, volume)
+    return { volume, backup: null, state: 'failed', error }
+  }
   if (skip) return { volume, backup: null, state: skip.state, error: skip.why }
   return { volume, backup: backup.name, state: 'running', error: null, ...(warning && { warning }) }
 }
@@ -207,8 +241,9 @@ function presentRow(state: ClusterState, id: string, planned: VolumeRestore): Vo
   const remarks = (task?.data ?? taskOutcomes.get(state, id)?.result) as Remarks | undefined
   const textOf = (kind: keyof Remarks) => new Map(Object.entries(remarks?.[kind] ?? {})).get(volume)
   const warning = [textOf('warnings'), planned.warning].filter(Boolean).join('; ')
-  if (volumeNamed(state, volume))
-    return { ...planned, ...runningRow(state, volume), ...(warning && { warning }) }
+  const running = runningRow(state, volume)
+  if (running || (volumeNamed(state, volume) && textOf('errors') === undefined))
+    return { ...planned, ...running, ...(warning && { warning }) }
   const delay = `it has not begun${task?.error ? `: ${task.error.message}` : ''}`
   const error = textOf('errors') ?? `${delay}; see: shoal task show ${id}`
   return { volume, backup: null, state: 'failed', error }
