@@ -52,9 +52,24 @@ export async function createFilledVolume(
     await api.call('volume.delete', { ...request, query: { purge: true } }).catch(() => {
       filling.warn(`the unfinished volume remains: shoal volume delete ${temporary}`)
     })
-    throw thrown
+    throw withoutTemporary(thrown, temporary, name)
   }
   return api.call('volume.set', { params: { name }, ifId: id, body: { protect } })
+}
+
+/** Rewrites an error about the volume `temporary`, which no longer exists, for the volume `name`. */
+function withoutTemporary(thrown: unknown, temporary: string, name: string): unknown {
+  if (!(thrown instanceof ShoalError)) return thrown
+  const { code, message, why, next, data } = thrown
+  const repetition =
+    code === 'unsupported'
+      ? '--copy-from needs a local block device: load the driver, or run the command on a peer that has one'
+      : 'correct the cause, and repeat the command'
+  return new ShoalError(code, message.replaceAll(temporary, name), {
+    why: why?.replaceAll(temporary, name),
+    next: next?.includes(temporary) ? repetition : next,
+    data,
+  })
 }
 
 async function copyFiles(

@@ -16,6 +16,7 @@ import type { Reply } from '../../../src/api/contract.ts'
 import type { EndpointName } from '../../../src/api/endpoints.ts'
 import { poll, sleep } from '../../../src/common/clock.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
+import { createFilledVolume } from '../../../src/drivers/mount/filled-volume.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -170,6 +171,9 @@ api('without a driver, attach suggests an export if the volume is available', as
     state.peers[1]!.state = 'down'
   })
   assert.is(await next(), 'shoal export create db', 'the lease of a down peer expires')
+  const filling = { api, dir: context.fixture.dir, mkfs: 'ext4' as const, warn: assert.unreachable }
+  const unfilled = createFilledVolume({ ...newVolume, name: 'files' }, filling)
+  assert.match((await failure(unfilled, 'unsupported')).next!, /^--copy-from needs a local block/)
 })
 
 api('attach creates the device link, and detach removes it', async ({ fixture }) => {
