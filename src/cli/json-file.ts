@@ -32,7 +32,7 @@ function parse(text: string, path: string): unknown {
  * @throws ShoalError `not_found`, `denied` or `io`.
  */
 export function writeJsonFile(path: string, text: string): void {
-  const temporary = `${path}.new`
+  const temporary = `${path}.shoal-new`
   try {
     writeFileSync(temporary, `${text}\n`)
     renameSync(temporary, path)

@@ -4,6 +4,7 @@ import { dirname, resolve } from 'node:path'
 import { Flags, type Interfaces } from '@oclif/core'
 import { ApiClient } from '../api/client.ts'
 import { confirmFlags, ShoalCommand } from '../cli/base-command.ts'
+import { type OwnContent, refuseOtherContent } from '../cli/output-file.ts'
 import { resolveServer } from '../cli/server-address.ts'
 import { renderHtml } from '../clients/qualify/html.ts'
 import { type Fault, faults, type Report } from '../clients/qualify/report.ts'
@@ -22,6 +23,12 @@ const pollTimeoutMs = 15_000
 const runtimeMsMax = 600_000
 
 type Values = Interfaces.InferredFlags<typeof Qualify.flags & typeof Qualify.baseFlags>
+
+const earlierReport: OwnContent = {
+  title: 'an earlier report',
+  kind: 'document',
+  matches: text => text.includes('<title>Shoal qualification'),
+}
 
 export default class Qualify extends ShoalCommand {
   static override summary =
@@ -75,7 +82,10 @@ export default class Qualify extends ShoalCommand {
       const removed = await removeScratch(session)
       return this.print(flags.json, { removed }, () => `removed ${removed} scratch volumes`)
     }
-    if (flags.html !== undefined) requireWritable(flags.html)
+    if (flags.html !== undefined) {
+      requireWritable(flags.html)
+      await refuseOtherContent(flags.html, earlierReport)
+    }
     const interrupt = new AbortController()
     // A second signal ends the process at once.
     for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => interrupt.abort())

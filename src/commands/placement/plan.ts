@@ -3,6 +3,7 @@ import { jsonFlag, PrintingCommand } from '../../cli/base-command.ts'
 import { renderJson } from '../../cli/format/output.ts'
 import { formatPlan } from '../../cli/format/placement.ts'
 import { readJsonFile, writeJsonFile } from '../../cli/json-file.ts'
+import { type OwnContent, refuseOtherContent } from '../../cli/output-file.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { parseSize } from '../../common/units.ts'
 import {
@@ -12,6 +13,13 @@ import {
   type PlanWarning,
   planCapacity,
 } from '../../placement/index.ts'
+
+/** Unlike a topology, a plan states the least number of moves. */
+const earlierPlan: OwnContent = {
+  title: 'an earlier plan',
+  kind: 'topology',
+  matches: text => text.startsWith('{') && text.includes('"lower_bound":'),
+}
 
 export default class PlacementPlan extends PrintingCommand {
   static override summary = 'Plan data placement offline from a topology file'
@@ -56,6 +64,7 @@ export default class PlacementPlan extends PrintingCommand {
     const { flags } = await this.parse(PlacementPlan)
     const topology = readJsonFile(flags.topology)
     const previous = flags.previous === undefined ? undefined : readJsonFile(flags.previous)
+    if (flags.out !== undefined) await refuseOtherContent(flags.out, earlierPlan)
     const plan = computePlan(topology, previous, {
       bytesPerSecond: parseSize(flags.rate),
       usedBytes: flags.used === undefined ? CAPACITY_DEFAULTS.usedBytes : parseSize(flags.used),

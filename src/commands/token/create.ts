@@ -1,8 +1,10 @@
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { Args, Flags } from '@oclif/core'
+import type { ApiClient } from '../../api/client.ts'
 import type { Body, Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { refuseOtherContent } from '../../cli/output-file.ts'
 import { createOnce, ifAbsentFlag, named } from '../../cli/repeatable.ts'
 import {
   isOutputCaptured,
@@ -70,7 +72,7 @@ export default class TokenCreate extends ShoalCommand {
     }),
     'secret-file': Flags.string({
       description:
-        'save the token in this file instead of printing it; --if-absent checks that the file has it',
+        'save the token in this new or empty file instead of printing it; --if-absent checks that the file has it',
       helpValue: 'PATH',
     }),
     ttl: Flags.string({
@@ -95,6 +97,7 @@ export default class TokenCreate extends ShoalCommand {
       ...(lasting && { lasting }),
     }
     const api = this.client(flags)
+    const file = flags['secret-file']
     const created = await createOnce(flags, {
       what: `token ${args.name}`,
       find: async () => {
@@ -110,9 +113,11 @@ export default class TokenCreate extends ShoalCommand {
           Date.parse(own.expires_at) - Date.parse(own.created_at) >= ttl_ms - commitDelayMs,
         lasting: !lasting || own.parent === null,
       }),
-      create: () => api.call('token.create', { body }),
+      create: async () => {
+        if (file !== undefined) await refuseOtherSecret(api, args.name, file)
+        return api.call('token.create', { body })
+      },
     })
-    const file = flags['secret-file']
     if (!created.changed) {
       requireSecret(created, file, flags.json)
       return this.print(flags.json, created, () => '')
@@ -162,8 +167,21 @@ function requireSecret(
     return
   }
   const saved = existsSync(file) ? readFlagFile('--secret-file', file) : ''
-  if (createHash('sha256').update(saved).digest('hex').startsWith(fingerprint)) return
+  if (hasFingerprint(saved, fingerprint)) return
   throw new ShoalError('exists', `token ${name} already exists, and ${file} does not hold it`, {
     next: `name the file that holds it; or, ${renewal}`,
   })
+}
+
+/** Checks that `file` is empty, or holds the token `name`, which may have expired. */
+function refuseOtherSecret(api: ApiClient, name: string, file: string): Promise<void> {
+  const matches = async (saved: string) => {
+    const known = await named(api.call('token.list'), name)
+    return known !== undefined && hasFingerprint(saved, known.fingerprint)
+  }
+  return refuseOtherContent(file, { title: `the token ${name}`, kind: 'key', matches })
+}
+
+function hasFingerprint(secret: string, fingerprint: string): boolean {
+  return createHash('sha256').update(secret).digest('hex').startsWith(fingerprint)
 }

@@ -147,6 +147,17 @@ cli('rejects an invalid previous plan and missing files', async ({ dir }) => {
   assert.is(unwritable.code, 3, unwritable.stderr)
 })
 
+cli('--out replaces an earlier plan, and nothing else', async ({ dir }) => {
+  const topology = file(dir, 'kept.json', { policies, disks: disks(6) })
+  const content = readFileSync(topology, 'utf8')
+  const [own, earlier] = await Promise.all([
+    plan('--topology', topology, '--out', topology),
+    plan('--topology', topology, '--out', join(dir, 'six.plan.json')),
+  ])
+  assert.equal([own.code, readFileSync(topology, 'utf8')], [5, content])
+  assert.is(earlier.code, 0, earlier.stderr)
+})
+
 cli('time estimates use at most two units', () => {
   const formatted = [0, 0.4, 59, 60, 3_599, 3_600, 90_000, 86_400].map(formatEstimate)
   assert.equal(formatted, ['0s', '0s', '59s', '1m', '59m 59s', '1h', '1d 1h', '1d'])
