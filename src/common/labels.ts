@@ -21,6 +21,9 @@ export const checksumLabel = 'shoal.checksum'
 /** The label that records the URL of an imported volume, or the snapshot that `shoal apply` has cloned. */
 export const originLabel = 'shoal.origin'
 
+/** The value of `originLabel` for a volume that was imported from a file, a device or a pipe. */
+export const imageOrigin = 'image:local'
+
 /** The label that holds the serial number of a volume's disk in a guest on vhost-user. */
 export const serialLabel = 'virtio.serial'
 

@@ -5,7 +5,7 @@ import { open } from 'node:fs/promises'
 import type { ApiClient } from '../../api/client.ts'
 import type { Contract, Reply } from '../../api/contract.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
-import { checksumLabel, importLabel } from '../../common/labels.ts'
+import { checksumLabel, imageOrigin, importLabel, originLabel } from '../../common/labels.ts'
 import { checkName, checkNewVolumeName } from '../../common/names.ts'
 import { Progress } from '../../common/text/progress.ts'
 import { partialName, refuseOtherImport, volumeSizeFor } from '../../common/unfinished-imports.ts'
@@ -100,7 +100,7 @@ export class Destination {
   createUnfinished(name: string, diskBytes: number, mark: string): Promise<Volume> {
     const { policy, block_size, encrypt } = this.target
     const size = volumeSizeFor(diskBytes, block_size)
-    const labels = { [importLabel]: mark }
+    const labels = { [importLabel]: mark, [originLabel]: imageOrigin }
     const body = { name, size, policy, block_size, encrypt, labels, if_absent: false }
     return this.#api.call('volume.create', { body })
   }
@@ -109,6 +109,14 @@ export class Destination {
   async setMark(ifId: number, mark: string | null): Promise<void> {
     const body = { labels: { [importLabel]: mark } }
     await this.#api.call('volume.label', { params: { name: this.target.volume }, body, ifId })
+  }
+
+  /** Records that the new volume holds an image, unless it has that record since its creation. */
+  async recordOrigin(): Promise<void> {
+    const volume = await this.find()
+    if (!volume || originLabel in volume.labels) return
+    const body = { labels: { [originLabel]: imageOrigin } }
+    await this.#api.call('volume.label', { params: { name: volume.name }, body, ifId: volume.id })
   }
 
   /** Records the checksum of the image that the volume now holds, or removes that of an earlier one. */

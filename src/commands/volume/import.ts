@@ -7,16 +7,18 @@ import { readChangeList } from '../../cli/import/change-list.ts'
 import { type CopyOptions, Destination, progressOf } from '../../cli/import/destination.ts'
 import { importPipe, pipedSize } from '../../cli/import/pipe.ts'
 import { encryptFlag } from '../../cli/parse/encryption-flags.ts'
-import { hasCode } from '../../cli/repeatable.ts'
+import { hasCode, unlessAbsent } from '../../cli/repeatable.ts'
 import { readSecret } from '../../cli/secret.ts'
 import { type ByteRange, parseBase } from '../../cli/transfer.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { differentError, refuseDifferent } from '../../common/if-absent.ts'
 import {
   checksumLabel,
+  imageOrigin,
   importLabel,
   liveCopyPrefix,
   liveSwitchPrefix,
+  originLabel,
 } from '../../common/labels.ts'
 import { formatSize, parseSize } from '../../common/units.ts'
 import { type Image, inspectImage } from '../../images/image.ts'
@@ -101,7 +103,7 @@ export default class VolumeImport extends ShoalCommand {
     }),
     'if-absent': Flags.boolean({
       description:
-        'succeed if the volume exists with these settings; only --checksum compares its source',
+        'succeed if the volume was imported with these settings; only --checksum compares its source',
     }),
     policy: Flags.string({
       description:
@@ -147,6 +149,7 @@ export default class VolumeImport extends ShoalCommand {
     if (flags['if-absent'] && (await isComplete(destination))) {
       const existing = await api.call('volume.show', { params: { name } })
       await refuseOtherVolume(existing, flags)
+      if (!(await wasImported(api, existing, flags.snapshot))) throw notImportedError(name)
       return this.print(flags.json, { ...existing, changed: false }, () => `found volume ${name}`)
     }
     let report: Report
@@ -154,6 +157,7 @@ export default class VolumeImport extends ShoalCommand {
     else if (isTask) report = await this.#importByDaemon(source, destination, api, flags)
     else if (isDomainDisk) report = await this.#importDomainDisk(source, destination, api, flags)
     else report = await this.#importSource(source, destination, flags)
+    if (!isTask && flags.from === undefined) await destination.recordOrigin()
     if (!isTask) await destination.recordChecksum(flags.checksum)
     const volume = await api.call('volume.show', { params: { name } })
     const verb = flags.from === undefined ? 'imported' : 'updated'
@@ -303,6 +307,40 @@ async function refuseOtherVolume(volume: Reply<'volume.show'>, flags: Values): P
       encrypt: !encrypt || volume.encrypted,
     },
   )
+}
+
+/** Returns whether an import has filled a volume. `snapshot` is the one that the request names. */
+async function wasImported(
+  api: ApiClient,
+  volume: Reply<'volume.show'>,
+  snapshot: string | undefined,
+): Promise<boolean> {
+  const origin = volume.labels[originLabel] ?? ''
+  if (origin === imageOrigin || origin.startsWith('url:') || checksumLabel in volume.labels)
+    return true
+  // Release 3.0 set no label. Its import may have left its snapshot, or the outcome of its task.
+  const hasOwnData = !volume.parent && Boolean(volume.used)
+  if (hasOwnData && snapshot !== undefined && volume.snapshots.includes(snapshot)) return true
+  const task = await lastImportTask(api, volume.name)
+  return task?.state === 'done' && task.result?.volume_id === volume.id
+}
+
+/** A name finds only a running task. Otherwise, the error has the ID of the last one that has ended. */
+function lastImportTask(api: ApiClient, name: string): Promise<Reply<'task.show'> | undefined> {
+  const show = (id: string) => api.call('task.show', { params: { id } })
+  return show(`import-${name}`).catch(thrown => {
+    if (!hasCode(thrown, 'not_found')) throw thrown
+    const id = thrown.data?.task
+    return typeof id === 'string' ? unlessAbsent(show(id)) : undefined
+  })
+}
+
+function notImportedError(name: string): ShoalError {
+  return new ShoalError('exists', `${name} already exists, and has no record of an import`, {
+    why: 'it may be empty, or hold other data than the image',
+    next: `choose another name; if it was imported from this image, record that: shoal volume label ${name} ${originLabel}=${imageOrigin}`,
+    data: { differs: 'source' },
+  })
 }
 
 /** Returns whether the volume exists, and is not the target of an import that is running or was killed. */

@@ -154,7 +154,7 @@ test('after a killed attempt, the guest moves in, restarts there, and has lost n
   assert.ok((await site.withExport('vm1', uri => countedSectors(uri, site.dir, true))) > left + 5)
   assert.ok((await site.read('vm1')).subarray(12 * MiB).equals(data))
   const { labels, used } = await site.api.call('volume.show', { params: { name: 'vm1' } })
-  assert.equal(Object.keys(labels), ['libvirt.domain'])
+  assert.equal(Object.keys(labels), ['libvirt.domain', 'shoal.origin'])
   assert.ok(used! < 6 * MiB, `the volume uses ${used} bytes`)
 
   await virsh('start', 'vm1')

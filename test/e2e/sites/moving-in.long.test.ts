@@ -194,7 +194,10 @@ test('a killed import continues where it was, and has its name only at the end',
     await site.run(`volume import large ${uri} --if-absent --snapshot done --json`),
   )
   assert.equal(result.import, { format: 'raw', verified: true, resumed: true, omitted: [] })
-  assert.equal([result.labels, await namesLike('large')], [{}, ['large']])
+  assert.equal(
+    [result.labels, await namesLike('large')],
+    [{ 'shoal.origin': 'image:local' }, ['large']],
+  )
   assert.equal(await changes('large', 'killed', 'done'), [
     { offset: 8 * MiB, length: 8 * MiB, zero: false },
   ])

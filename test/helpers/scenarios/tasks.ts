@@ -68,8 +68,8 @@ export function volumesLike(site: Site, prefix: string) {
 
 async function checkImport(site: Site, name: string, { state }: Task): Promise<void> {
   const volumes = await volumesLike(site, name)
-  const found = volumes.map(one => [one.name, one.labels, one.snapshots, one.exports])
-  assert.equal(found, state === 'done' ? [[name, {}, ['base'], []]] : [])
+  const found = volumes.map(one => [one.name, Object.keys(one.labels), one.snapshots, one.exports])
+  assert.equal(found, state === 'done' ? [[name, ['shoal.origin'], ['base'], []]] : [])
   if (state === 'done') await site.assertContent(`${name}@base`, importedDisk)
   if (state === 'done')
     await site.api.call('volume.delete', { params: { name }, query: { purge: true } })

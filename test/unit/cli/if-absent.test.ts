@@ -8,6 +8,7 @@ import { mock } from 'node:test'
 import type { Command } from '@oclif/core'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { updateCaFile } from '../../../src/cli/ca-file.ts'
 import { loadCommands } from '../../../src/cli/main.ts'
 import { toShoalError } from '../../../src/common/errors.ts'
 import { refuseDifferent } from '../../../src/common/if-absent.ts'
@@ -189,6 +190,8 @@ test('every command with --if-absent is known here', () => {
 test('a creation can be repeated, and fails if any flag asks for another object', async () => {
   const accepted: string[] = []
   for (const [id, creation] of Object.entries(cases)) {
+    // This fixture has no data, so it cannot run an import.
+    if (id === 'volume:import') await run('volume:label', 'v shoal.origin=image:local')
     assert.is(await run(id, lineOf(creation)), 'ok', id)
     assert.is(await run(id, lineOf(creation)), 'ok', id)
     for (const flag of Object.values(config.findCommand(id)!.flags)) {
@@ -220,6 +223,25 @@ test('a token stays in its file when its creation is repeated', async () => {
   assert.is(await create('token'), 'ok')
   assert.is(readFileSync(path, 'utf8'), secret)
   for (const other of ['missing', 'log']) assert.match(await create(other), 'does not hold it')
+})
+
+test('no flag for an output file replaces other content', async () => {
+  const path = join(fixture.dir, 'precious')
+  const otherToken = readFileSync(join(fixture.dir, 'token'), 'utf8')
+  for (const content of ['AGE-SECRET-KEY-1\n', otherToken, '\xff\0']) {
+    writeFileSync(path, content, 'latin1')
+    for (const [id, line] of [
+      ['token:create', 'new --role viewer --secret-file'],
+      ['token:create', 'new --role viewer --if-absent --secret-file'],
+      ['qualify', '--drive DIR/absent --html'],
+    ] as const) {
+      assert.match(await run(id, `${line} ${path}`), /^exists: .*precious already exists/, id)
+      assert.is(readFileSync(path, 'latin1'), content)
+    }
+    await failure(updateCaFile(path, createHostCredentials('h').certificate), 'exists')
+  }
+  writeFileSync(path, '')
+  assert.is(await run('token:create', `new --role viewer --secret-file ${path}`), 'ok')
 })
 
 test('a repetition fails if the shell has emptied the file for its secret', async () => {
@@ -278,6 +300,21 @@ test('a share is compared, and so is the password of its user', async () => {
     await run('share:user:set', 'docs ann --if-absent', '', emptied),
     'cannot be shown again',
   )
+})
+
+test('an import refuses a volume that was never imported', async () => {
+  await run('volume:create', 'blank --size 1MiB')
+  const repeat = (flags = '') => run('volume:import', `blank /dev/null --if-absent${flags}`)
+  assert.match(await repeat(), /^exists: .* no record of an import/)
+  assert.is(await run('snapshot:create', 'blank@base'), 'ok')
+  assert.is(await repeat(' --snapshot base'), 'ok', 'data and a snapshot, as release 3.0 left them')
+  fixture.data.overrides.set('volume.usage', () => ({ written_bytes: { 1: 0 } }))
+  assert.match(await repeat(' --snapshot base'), /^exists: .* no record of an import/)
+  fixture.data.overrides.delete('volume.usage')
+  await run('volume:label', 'blank shoal.origin=v@s')
+  assert.match(await repeat(), /^exists: .* no record of an import/)
+  await run('volume:label', 'blank shoal.origin=image:local')
+  assert.is(await repeat(), 'ok')
 })
 
 test('an import accepts the volume that has its checksum', async () => {

@@ -6,7 +6,7 @@ import type { Reply } from '../../../api/contract.ts'
 import { sleep, systemClock } from '../../../common/clock.ts'
 import { refuseSmaller } from '../../../common/clone-size.ts'
 import { ShoalError } from '../../../common/errors.ts'
-import { checksumLabel, type Labels, originLabel } from '../../../common/labels.ts'
+import { checksumLabel, imageOrigin, type Labels, originLabel } from '../../../common/labels.ts'
 import { parseSnapshotTime } from '../../../common/past-time.ts'
 import { urlOrigin } from '../../../common/url-origin.ts'
 import * as is from '../fields.ts'
@@ -96,7 +96,7 @@ export function refuseOtherOrigin(wanted: Source, volume: Reply<'volume.list'>[n
   let actual: string | undefined
   if (verified !== undefined && (checksum ?? wanted.from) !== undefined) {
     if (checksum !== verified) actual = `was imported from an image with the checksum ${verified}`
-  } else if (recorded !== undefined) {
+  } else if (recorded !== undefined && recorded !== imageOrigin) {
     const parent = volume.parent?.snapshot
     const isOfSource =
       parent !== undefined && [parent, parent.split('@')[0]].some(one => one === wanted.from)

@@ -4,7 +4,7 @@ import { rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../../common/errors.ts'
-import { checksumLabel, importLabel, originLabel } from '../../../common/labels.ts'
+import { checksumLabel, imageOrigin, importLabel, originLabel } from '../../../common/labels.ts'
 import { exists } from '../../../common/os/exists.ts'
 import type { Random } from '../../../common/random.ts'
 import {
@@ -264,9 +264,8 @@ function requireVolume(state: ClusterState, data: Import): VolumeRecord {
 function recordSource({ id }: VolumeRecord, { checksum, source, is_upload }: Import): Command[] {
   const changes = {
     ...(checksum !== undefined && { [checksumLabel]: parseChecksum(checksum).hex }),
-    ...(!is_upload && { [originLabel]: urlOrigin(source) }),
+    [originLabel]: is_upload ? imageOrigin : urlOrigin(source),
   }
-  if (Object.keys(changes).length === 0) return []
   return [{ type: 'set_labels', volume: id, snapshot: null, changes }]
 }
 
