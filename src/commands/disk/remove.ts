@@ -46,13 +46,13 @@ export default class DiskRemove extends ChangeCommand {
     const held = describeReplicas({ groups: sum('groups'), only_copies: sum('only_copies') })
     const drive = flags.drive ? { drive: true } : {}
     const change = { type: 'disk_state', disk: args.id, state: 'out', ...drive } as const
+    const query = { allow_degraded: flags['allow-degraded'], force: flags.force, ...drive }
+    // Run the checks first, so that the operator never previews or confirms a refused request.
+    await api.call('disk.check_removal', { params, query })
     if (flags['dry-run']) {
       this.note(held)
       return this.preview(change, flags)
     }
-    const query = { allow_degraded: flags['allow-degraded'], force: flags.force, ...drive }
-    // Run the checks first, so that the operator never confirms a request that is then refused.
-    await api.call('disk.check_removal', { params, query })
     const where = removed.map(one => `disk ${one.id} (${one.path} on ${one.peer})`).join(', ')
     const risks = describeRisks(await tryForecast(api, change).catch(() => null))
     const action = [`permanently remove ${where}`, ...risks, held].join('; ')

@@ -4,7 +4,7 @@ import { ChangeCommand, changeFlags, describeRisks, tryForecast } from '../../cl
 import { describeReplicas } from '../../cli/format/resources.ts'
 import { ifExistsFlag } from '../../cli/repeatable.ts'
 import { poll } from '../../common/clock.ts'
-import { ShoalError, toShoalError } from '../../common/errors.ts'
+import { ShoalError } from '../../common/errors.ts'
 
 /**
  * How long to wait for the removal of a voter. A leader must first hand over, and the replacement
@@ -21,7 +21,7 @@ export default class PeerRemove extends ChangeCommand {
     'deleted from the cluster state and its connections are rejected. To add the machine ' +
     'again, run shoal cluster leave on it, then shoal cluster join with a new token.'
   static override examples = [
-    '<%= config.bin %> peer remove p3 --dry-run',
+    '<%= config.bin %> peer remove p3 --dry-run --force',
     '<%= config.bin %> peer remove p3 --confirm p3',
   ]
   static override args = { peer: Args.string({ required: true, description: 'peer name' }) }
@@ -43,14 +43,13 @@ export default class PeerRemove extends ChangeCommand {
     const params = { name: args.peer }
     const found = await api.call('peer.show', { params })
     const change = { type: 'peer_state', peer: args.peer, state: 'out' } as const
+    const query = { allow_degraded: flags['allow-degraded'], force: flags.force }
+    // Run the checks first, so that the operator never previews or confirms a refused request.
+    await api.call('peer.check_removal', { params, query })
     if (flags['dry-run']) {
       this.note(describeReplicas(found))
-      for (const warning of await voterWarnings(api, args.peer)) this.note(warning)
       return this.preview(change, flags)
     }
-    const query = { allow_degraded: flags['allow-degraded'], force: flags.force }
-    // Run the checks first, so that the operator never confirms a request that is then refused.
-    await api.call('peer.check_removal', { params, query })
     const risks = describeRisks(await tryForecast(api, change).catch(() => null))
     const action = [`permanently remove peer ${args.peer}`, ...risks, describeReplicas(found)].join(
       '; ',
@@ -67,16 +66,6 @@ export default class PeerRemove extends ChangeCommand {
       () => `${peer.name} is out; it will be removed once it holds no data`,
     )
   }
-}
-
-/** Returns why the voters forbid the removal. The forecast of a dry run covers only the replicas. */
-async function voterWarnings(api: ApiClient, name: string): Promise<string[]> {
-  const query = { allow_degraded: true, force: true }
-  const refusal = await api
-    .call('peer.check_removal', { params: { name }, query })
-    .catch(toShoalError)
-  if (!(refusal instanceof ShoalError) || refusal.code !== 'conflict') return []
-  return [`warning: ${refusal.message}, because ${refusal.why}`]
 }
 
 /**

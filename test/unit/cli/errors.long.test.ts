@@ -91,4 +91,19 @@ cli('errors have a message, a hint and an exit code, and no stack trace', async 
   ])
 })
 
+cli('the dry run of a removal is refused like the removal', async () => {
+  const fixture = await startApi(data => {
+    data.state = threePeers()
+    data.selfId = 1
+    data.state.peers[1]!.state = 'down'
+    for (const pg of data.state.policies[0]!.pgs) pg.in_sync = [1, 2]
+  })
+  const flags = ['--force', '--allow-degraded', '--dry-run']
+  await expectErrors(fixture, [
+    [['disk', 'remove', '1', ...flags], 6, /holds the last replica/],
+    [['peer', 'remove', 'p1', ...flags], 6, /holds the last replica/],
+    [['peer', 'remove', 'p2', '--dry-run'], 6, /--allow-degraded/],
+  ]).finally(() => fixture.close())
+})
+
 cli.run()

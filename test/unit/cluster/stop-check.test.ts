@@ -45,6 +45,17 @@ stop('objects if writes would block or the last replica would be unavailable', (
   assert.match(none.reasons[0]!, 'no other in-sync replica')
 })
 
+stop('the only replica left is needed, also while it waits to be vouched for', () => {
+  const state = threePeers()
+  state.peers[1]!.state = 'down'
+  for (const pg of state.policies[0]!.pgs) pg.in_sync = [1, 2]
+  const seen = { ...noObservations, isUnverified: (disk: number) => disk === 1 }
+  const available = availableDisks(state, seen)
+  const removal = safeToRemove(state, state.disks[0]!, available, maxReplicasWithout)
+  for (const { reasons } of [okToStop(state, state.peers[0]!, seen), removal])
+    assert.match(reasons.join(), 'no other in-sync replica')
+})
+
 stop('ignores replicas whose store is not serving', () => {
   const closed: Observations = {
     ...noObservations,
