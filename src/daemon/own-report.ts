@@ -49,7 +49,7 @@ export async function readOwnReport(
   const cache_failure = cacheFailureOf(cache)
   const recorded = state.disks.map(disk => [disk.id, disk.size_bytes] as const)
   const sizes = new Map([...recorded, ...(sources.grownSizes?.() ?? [])])
-  const findings = sources.machineFindings?.() ?? []
+  const findings = [...(sources.machineFindings?.() ?? []), ...unrecordedLogLoss(state)]
   const fills = ownFills(sources)
   return {
     ...reportDisks(disks, sizes),
@@ -60,6 +60,14 @@ export async function readOwnReport(
     ...(findings.length > 0 && { findings }),
     ...(fills.length > 0 && { fills }),
   }
+}
+
+/** Only a leader records that a voter has lost its log. Without one, this tells the others. */
+function unrecordedLogLoss({ lost_log, reachable, voters }: ClusterState): MachineFinding[] {
+  if (!lost_log || reachable || voters.length < 2) return []
+  const message = 'the consensus log is lost, corrupt or outdated, so that peer cannot vote'
+  const next = 'check the system disk; the log is rebuilt once the other voters have a leader'
+  return [{ health: 'warn', code: 'voter_lost_log', message, next }]
 }
 
 function ownFills({ mountUsages }: ReportSources): [number, Fill][] {

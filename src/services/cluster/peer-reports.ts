@@ -80,6 +80,11 @@ export class PeerReports {
     return this.of(peer)?.findings?.some(one => one.code === 'system_disk_failed') ?? false
   }
 
+  /** Whether a peer reports a loss of its consensus log that no leader has recorded. */
+  hasLostLog(peer: number): boolean {
+    return this.of(peer)?.findings?.some(one => one.code === 'voter_lost_log') ?? false
+  }
+
   /** Whether a peer reports that it has lacked processor time, which spoils its measurements. */
   waitsForCore(peer: number): boolean {
     const codes = ['processor_busy', 'processor_starved']

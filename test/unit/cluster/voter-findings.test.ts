@@ -3,6 +3,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { voterFindings } from '../../../src/services/cluster/availability/voter-findings.ts'
+import type { Liveness } from '../../../src/services/cluster/liveness.ts'
 import { describeFaultTolerance } from '../../../src/services/cluster/membership/voters.ts'
 
 import { addPeer, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -99,6 +100,22 @@ voters('suggests a recovery when the only voter has lost its log', () => {
     ['only_log_lost'],
   )
   assert.match(found[0]!.next, 'shoal cluster recover')
+})
+
+voters('a lost quorum names the voters that have lost their logs', () => {
+  const state = { ...threePeers(), reachable: false }
+  const findingOf = (view: Liveness, ...lostLogs: number[]) =>
+    voterFindings(state, 1, { ...view, hasLostLog: id => lostLogs.includes(id) })[0]!.brief!
+  const withoutP3: Liveness = {
+    presenceOf: id => (id === 3 ? 'down' : 'up'),
+    isRunning: id => id !== 3,
+  }
+  const { message, next } = findingOf(withoutP3, 2)
+  assert.match(message, 'it does not reach p3, and the consensus log of p2 is lost')
+  assert.match(next, /^start shoal on p3; /)
+  const allRunning: Liveness = { presenceOf: () => 'up', isRunning: () => true }
+  assert.match(findingOf(allRunning, 1, 2).next, 'shoal cluster recover')
+  assert.not.match(findingOf(allRunning, 2).next, 'shoal cluster recover')
 })
 
 voters('describes how many voters can fail', () => {

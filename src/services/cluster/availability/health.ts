@@ -29,8 +29,9 @@ export interface VoterFacts {
 /** Returns the health check that reports problems of the voters and the leader. */
 export function voterHealth({ addresses, claim, sideWrites }: VoterFacts): HealthSource {
   return context => {
-    const { state, self } = context
-    return voterFindings(withReturnedPeers(state, context), self, context, addresses)
+    const { state, self, reports } = context
+    const view = { ...context, hasLostLog: (peer: number) => reports.hasLostLog(peer) }
+    return voterFindings(withReturnedPeers(state, context), self, view, addresses)
       .map(finding => withFailedClaim(state, finding, pendingClaim(state, claim)))
       .map(finding => withSideWrites(finding, sideWrites))
   }

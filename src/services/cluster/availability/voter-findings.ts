@@ -11,6 +11,12 @@ import { type Liveness, reachAdvice } from '../liveness.ts'
 import { canVote, describeFaultTolerance, votersView, votersWanted } from '../membership/voters.ts'
 import { pairAdvice, tieBreakFindings } from './tie-break-findings.ts'
 
+/** What the local peer knows about the voters, besides the cluster state. */
+interface VoterView extends Liveness {
+  /** Whether a peer reports that it has lost its consensus log. */
+  hasLostLog?: (peer: number) => boolean
+}
+
 /**
  * Returns the consensus findings as seen from the local peer `self`. `addresses` are its current
  * addresses, if they are known.
@@ -18,7 +24,7 @@ import { pairAdvice, tieBreakFindings } from './tie-break-findings.ts'
 export function voterFindings(
   state: ClusterState,
   self: number | null,
-  liveness: Liveness,
+  liveness: VoterView,
   addresses?: readonly Address[],
 ): Finding[] {
   const membership = membershipFinding(state, self, addresses ?? [])
@@ -147,7 +153,7 @@ const onlyLogLost: Finding = {
  * Returns the findings about a missing or unreachable leader. A voter that is down while there is a
  * leader gets none here: it is reported as a peer that is down.
  */
-function leaderFindings(state: ClusterState, self: number | null, liveness: Liveness): Finding[] {
+function leaderFindings(state: ClusterState, self: number | null, liveness: VoterView): Finding[] {
   const { presenceOf, isRunning, elsewhere } = liveness
   if (elsewhere) return [unreachableLeaderFinding(state, elsewhere.leader, elsewhere.voter)]
   if (state.reachable) return []
@@ -157,20 +163,20 @@ function leaderFindings(state: ClusterState, self: number | null, liveness: Live
   const start = down.length > 0 ? reachAdvice(down, isRunning) : 'start the voters'
   const otherwise =
     pairAdvice(state, self) ?? 'if they are permanently lost: shoal cluster recover --help'
+  const logless = state.voters.filter(id => isRunning(id) && liveness.hasLostLog?.(id))
+  const ofRunning =
+    logless.length > state.voters.length / 2
+      ? 'too few voters have a log to elect a leader: shoal cluster recover --help'
+      : 'all voters are running; if they elect no leader within seconds, check their network: shoal peer links'
   const next = state.voters.every(isRunning)
-    ? 'all voters are running; if they elect no leader within seconds, check their network: shoal peer links'
+    ? ofRunning
     : `${start}${chosenNetworkAdvice(state)}; ${otherwise}`
-  const silent = names.length > 0 ? `, because it does not reach ${names.join(', ')}` : ''
-  const brief = { message: `this peer has no quorum${silent}`, next }
-  return [
-    {
-      health: 'error',
-      code: 'no_leader',
-      message: describeFaultTolerance(state, presenceOf),
-      next,
-      brief,
-    },
-  ]
+  const lost = logless.map(id => `the consensus log of ${peerName(state, id)} is lost`)
+  const silent = names.length > 0 ? [`it does not reach ${names.join(', ')}`] : []
+  const causes = [...silent, ...lost].join(', and ')
+  const brief = { message: `this peer has no quorum${causes && `, because ${causes}`}`, next }
+  const message = [describeFaultTolerance(state, presenceOf), ...lost].join('; ')
+  return [{ health: 'error', code: 'no_leader', message, next, brief }]
 }
 
 /** Without a fallback, a dead switch silences voters that run, and that the operator can still reach. */
