@@ -115,13 +115,19 @@ export const policyRoutes = {
             description: 'the `plan` of an earlier reply; without it, only the plan is computed',
           }),
         ),
+        restored: Type.Optional(
+          Type.Boolean({
+            description:
+              'the peer of the only replica left was restored, so that nobody can vouch for it',
+          }),
+        ),
       }),
       reply: PolicyRecoverySchema,
     },
     ({ services, caller, params, body }) => {
       if (body.accept !== null)
         requireLocalCaller({ caller, services }, 'accepting the loss of data')
-      return services.volumes.recoverPolicy(params.name, body.accept)
+      return services.volumes.recoverPolicy(params.name, body.accept, body.restored ?? false)
     },
   ),
   'policy.delete': define(

@@ -315,13 +315,19 @@ export const volumeRoutes = {
             description: 'the `plan` of an earlier reply; without it, only the plan is computed',
           }),
         ),
+        restored: Type.Optional(
+          Type.Boolean({
+            description:
+              'the peer of the only replica left was restored, so that nobody can vouch for it',
+          }),
+        ),
       }),
       reply: RecoverySchema,
     },
     ({ services, caller, params, body }) => {
       if (body.accept !== null)
         requireLocalCaller({ caller, services }, 'accepting the loss of data')
-      return services.volumes.recover(params.name, body.accept)
+      return services.volumes.recover(params.name, body.accept, body.restored ?? false)
     },
   ),
 }

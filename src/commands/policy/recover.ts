@@ -1,6 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import type { Reply } from '../../api/contract.ts'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
+import { restoredFlag } from '../../cli/restored-flag.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { formatSize } from '../../common/units.ts'
 
@@ -21,6 +22,7 @@ export default class PolicyRecover extends ShoalCommand {
   static override args = { name: Args.string({ required: true, description: 'policy name' }) }
   static override flags = {
     ...confirmFlags,
+    ...restoredFlag,
     'allow-data-loss': Flags.boolean({
       description: 'perform the recovery; data is lost',
       default: false,
@@ -30,19 +32,27 @@ export default class PolicyRecover extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PolicyRecover)
     const [api, { name }] = [this.client(flags), args]
-    const plan = await api.call('policy.recover', { params: { name }, body: { accept: null } })
+    const restored = flags.restored ? { restored: true } : {}
+    const plan = await api.call('policy.recover', {
+      params: { name },
+      body: { accept: null, ...restored },
+    })
     if (plan.resumed + plan.abandoned === 0)
       return this.print(flags.json, plan, () => `no placement group of ${name} needs a recovery`)
+    const command = `shoal policy recover ${name}${flags.restored ? ' --restored' : ''}`
     if (!flags['allow-data-loss']) {
       this.print(flags.json, plan, () => formatPlan(plan))
-      return this.note(`next, to accept this: shoal policy recover ${name} --allow-data-loss`)
+      return this.note(`next, to accept this: ${command} --allow-data-loss`)
     }
     this.note(formatPlan(plan))
     await this.confirmDestructive(`give up the lost data of policy ${name}`, name, flags)
-    const done = await api.call('policy.recover', { params: { name }, body: { accept: plan.plan } })
+    const done = await api.call('policy.recover', {
+      params: { name },
+      body: { accept: plan.plan, ...restored },
+    })
     if (done.refused > 0)
       throw new ShoalError('conflict', `${done.refused} placement groups changed during recovery`, {
-        next: `shoal policy recover ${name}`,
+        next: command,
       })
     this.print(flags.json, done, () => `recovered the placement groups of ${name}`)
     this.note('next, remove the lost disks and peers: shoal status')

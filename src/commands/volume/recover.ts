@@ -2,6 +2,7 @@ import { Args, Flags } from '@oclif/core'
 import type { Reply } from '../../api/contract.ts'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { formatSizeCell } from '../../cli/format/output.ts'
+import { restoredFlag } from '../../cli/restored-flag.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 type Plan = Reply<'volume.recover'>
@@ -13,8 +14,8 @@ export default class VolumeRecover extends ShoalCommand {
     'Recover a volume from stale replicas or too few shards, accepting data loss'
   static override description =
     'Use this command when every in-sync replica of a placement group is on an offline disk ' +
-    'or has lost its latest writes, or when the only one left has restarted and cannot be ' +
-    'verified. The newest remaining replica, or what is left of the ' +
+    'or has lost its latest writes, or, with --restored, when the only one left is an old ' +
+    'image. The newest remaining replica, or what is left of the ' +
     'last in-sync one, becomes authoritative. Writes that only the lost replicas held are ' +
     'discarded, even if those replicas return later, so first bring back every disk that you ' +
     'can. Without --allow-data-loss, the command only lists the ranges that may be stale.\n\n' +
@@ -29,6 +30,7 @@ export default class VolumeRecover extends ShoalCommand {
   static override args = { name: Args.string({ required: true, description: 'volume name' }) }
   static override flags = {
     ...confirmFlags,
+    ...restoredFlag,
     'allow-data-loss': Flags.boolean({
       description: 'perform the recovery; writes may be lost',
       default: false,
@@ -39,7 +41,8 @@ export default class VolumeRecover extends ShoalCommand {
     const { args, flags } = await this.parse(VolumeRecover)
     const api = this.client(flags)
     const params = { name: args.name }
-    const plan = await api.call('volume.recover', { params, body: { accept: null } })
+    const restored = flags.restored ? { restored: true } : {}
+    const plan = await api.call('volume.recover', { params, body: { accept: null, ...restored } })
     const ranges = plan.ranges.slice(0, rangesShown).map(one => `  ${one.offset} +${one.length}`)
     const more = plan.ranges.length > ranges.length ? ['  ...'] : []
     const { harm, source, holdings } = wordsFor(plan)
@@ -53,10 +56,13 @@ export default class VolumeRecover extends ShoalCommand {
     if (!flags['allow-data-loss']) return this.print(flags.json, plan, () => report)
     this.note(report)
     await this.confirmDestructive(`recover ${args.name} from ${source}`, args.name, flags)
-    const done = await api.call('volume.recover', { params, body: { accept: plan.plan } })
+    const done = await api.call('volume.recover', {
+      params,
+      body: { accept: plan.plan, ...restored },
+    })
     if (done.refused > 0)
       throw new ShoalError('conflict', `${done.refused} placement groups changed during recovery`, {
-        next: `shoal volume recover ${args.name}`,
+        next: `shoal volume recover ${args.name}${flags.restored ? ' --restored' : ''}`,
       })
     this.print(flags.json, done, () => `recovered ${args.name} from ${source}`)
     if (done.coded > 0)

@@ -7,7 +7,6 @@ import { ShoalError } from '../../common/errors.ts'
 import { namesClass } from '../../common/media.ts'
 import { isRecovering } from '../../common/shards.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { pgResults } from '../../data/command.ts'
 import { absentDisks, type Observations } from '../../data/presence.ts'
 import {
   type ClusterState,
@@ -16,11 +15,11 @@ import {
   type PolicyRecord,
   placementsOf,
 } from '../../data/state.ts'
-import { type LossCommand, LossRecorder } from '../../state/documents/accepted-loss.ts'
 import { classRuleOf } from '../../state/documents/policy-classes.ts'
 import { findPolicy } from '../../state/lookups.ts'
 import { lostRangesOf, volumesWithLosses } from './health/lost-ranges.ts'
 import { chooseMember, diskFacts, hashOf, isOffline, type Promotion } from './recovery.ts'
+import { runRecovery } from './recovery-run.ts'
 import type { PolicyRecoverySchema } from './schemas.ts'
 
 /** What the recovery of a policy does, or would do. */
@@ -43,11 +42,7 @@ export async function recoverPolicy(
     throw new ShoalError('conflict', 'the placement groups have changed since the plan was made', {
       next: `review the new plan: shoal policy recover ${name}`,
     })
-  const commands: LossCommand[] = promotions.map(one => ({ type: 'pg_promote', ...one }))
-  if (restarts.length > 0) commands.push({ type: 'pg_abandon', items: restarts })
-  const outcomes = await new LossRecorder(cluster).propose(commands)
-  const refused = outcomes.flatMap(pgResults).filter(one => one.result === 'refused').length
-  return { ...view, refused }
+  return { ...view, refused: await runRecovery(cluster, state, promotions, restarts) }
 }
 
 function planPolicyRecovery(state: ClusterState, policy: PolicyRecord, seen: Observations) {
@@ -68,7 +63,7 @@ function planPolicyRecovery(state: ClusterState, policy: PolicyRecord, seen: Obs
   const stale = lossIn(state, policy, promotions)
   const lost = lossIn(state, policy, restarts)
   const view: PolicyRecoveryView = {
-    plan: hashOf([...promotions, ...restarts]),
+    plan: hashOf(state, [...promotions, ...restarts]),
     resumed: promotions.length,
     abandoned: restarts.length,
     refused: 0,

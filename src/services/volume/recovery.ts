@@ -91,7 +91,7 @@ export function planRecovery(
   const total = (count: (part: PartPlan) => number) =>
     parts.reduce((sum, part) => sum + count(part), 0)
   return {
-    plan: hashOf(promotions),
+    plan: hashOf(state, promotions),
     promotions,
     coded: total(part => part.coded),
     stale: total(part => part.stale),
@@ -173,9 +173,22 @@ function inheritsFrom(state: ClusterState, volume: VolumeRecord, policy: number)
 }
 
 /** Returns a hash that identifies a recovery plan by its list of promotions. */
-export function hashOf(promotions: readonly Promotion[]): string {
-  const list = promotions.map(({ pg, disk, expected }) => [pg.policy, pg.index, disk, expected])
+export function hashOf(state: ClusterState, promotions: readonly Promotion[]): string {
+  const list = promotions.map(one => [one.pg.policy, one.pg.index, one.disk, basisOf(state, one)])
   return createHash('sha256').update(JSON.stringify(list)).digest('hex').slice(0, 16)
+}
+
+/** Returns the PG of a promotion, unless its policy has been deleted. */
+export function pgOf(state: ClusterState, { pg }: Promotion): PgRecord | undefined {
+  return state.policies.find(policy => policy.id === pg.policy)?.pgs[pg.index]
+}
+
+/** Returns, as a text to compare, the facts on which a promotion rests: who holds data of which age. */
+export function basisOf(state: ClusterState, promotion: Promotion): string {
+  const { in_sync = [], out = [] } = pgOf(state, promotion) ?? {}
+  const pgCount = state.policies.find(policy => policy.id === promotion.pg.policy)?.pg_count
+  const holders = out.filter(one => !one.full || in_sync.includes(one.disk))
+  return JSON.stringify([pgCount, in_sync, holders])
 }
 
 /** What a recovery knows about the disks. */
@@ -204,7 +217,11 @@ export function diskFacts(
   }
 }
 
-function unverifiedReplicaOf(pg: PgRecord, { gone, isUnverified }: DiskFacts): number | null {
+/** Returns the disk of the PG's only present replica, if that waits to be verified. */
+export function unverifiedReplicaOf(
+  pg: PgRecord,
+  { gone, isUnverified }: DiskFacts,
+): number | null {
   return loneUnverifiedReplica(pg, disk => !gone.has(disk), isUnverified)
 }
 

@@ -1,12 +1,13 @@
 // Keeps a recovery from giving up the data on the disks of a running peer. The cluster records the return
 // of a peer or a disk late, on a busy machine by minutes, so a recorded absence is no evidence of a loss.
+// Nor is a replica outdated just because it waits to be verified.
 // `Volumes` calls this before it plans or executes a recovery.
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { absentDisks, isOutOfService, type Observations } from '../../data/presence.ts'
 import { type ClusterState, type DiskRecord, peerName, policyById } from '../../data/state.ts'
 import { livenessOf } from '../cluster/liveness.ts'
-import { diskFacts, isOffline } from './recovery.ts'
+import { diskFacts, isOffline, unverifiedReplicaOf } from './recovery.ts'
 
 /**
  * How long a peer is watched before it counts as absent. That covers the first probes of a data process that
@@ -33,9 +34,14 @@ export class AbsenceCheck {
   /**
    * Returns the evidence for a recovery of the policies that `policiesOf` names, once none of their offline
    * PGs has a member that only seems to be absent.
-   * @throws ShoalError `busy` if such a member remains.
+   * @param isRestored Whether the operator has declared that the unverified replicas may be old images.
+   * @throws ShoalError `busy` if such a member remains; `refused` if a PG only waits for its replica to be
+   *   verified, unless `isRestored` is set.
    */
-  async confirm(policiesOf: (state: ClusterState) => readonly number[]): Promise<Evidence> {
+  async confirm(
+    policiesOf: (state: ClusterState) => readonly number[],
+    isRestored: boolean,
+  ): Promise<Evidence> {
     const cluster = this.#cluster
     let last!: Evidence & { returning?: DiskRecord | undefined }
     await cluster.until(settleMs, async () => {
@@ -53,8 +59,25 @@ export class AbsenceCheck {
       return undefined
     })
     if (last.returning) throw returningError(last.state, last.returning)
+    if (!isRestored) refuseUnverified(last, policiesOf(last.state))
     return last
   }
+}
+
+/** Refuses to treat replicas as outdated with which `shoal cluster vouch` would continue without a loss. */
+function refuseUnverified({ state, seen }: Evidence, policies: readonly number[]): void {
+  const facts = diskFacts(state, absentDisks(state, seen), seen)
+  const pgs = policies.flatMap(id => policyById(state, id).pgs)
+  const waiting = new Set(pgs.map(pg => unverifiedReplicaOf(pg, facts)))
+  const disks = state.disks.filter(disk => waiting.has(disk.id))
+  if (disks.length === 0) return
+  const peers = [...new Set(disks.map(disk => peerName(state, disk.peer)))].join(' and ')
+  throw new ShoalError('refused', `the replicas on ${peers} are not known to be outdated`, {
+    why: 'they only wait to be confirmed after a restart, and a recovery would discard the absent ones',
+    next:
+      `on ${peers}, unless restored from a snapshot: shoal cluster vouch; ` +
+      'after a restore, bring the other disks back, or repeat this command with --restored',
+  })
 }
 
 /** Returns the absent disks that are members of an offline PG of these policies. */

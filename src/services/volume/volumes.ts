@@ -19,7 +19,7 @@ import { type VolumeSettings, volumeSettings } from '../../common/settings/volum
 import { countUsable } from '../../common/shards.ts'
 import { formatExactSize, formatSize } from '../../common/units.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { type Command, pgResults } from '../../data/command.ts'
+import type { Command } from '../../data/command.ts'
 import { absentDisks, type Observations } from '../../data/presence.ts'
 import {
   type ClusterState,
@@ -36,7 +36,6 @@ import {
 } from '../../data/state.ts'
 import { volumeNamed } from '../../data/state-delta.ts'
 import type { Commit, Writes } from '../../data/transaction.ts'
-import { LossRecorder } from '../../state/documents/accepted-loss.ts'
 import { recordRename } from '../../state/documents/former-names.ts'
 import { projectLookup, projectPolicyOf } from '../../state/documents/projects.ts'
 import { releaseAdvice } from '../../state/exports/held-elsewhere.ts'
@@ -62,6 +61,7 @@ import { layoutOf, type VolumeLayout } from './layout.ts'
 import { type ListQuery, selectPage } from './listing.ts'
 import { type PolicyRecoveryView, recoverPolicy } from './policy-recovery.ts'
 import { planRecovery, type RecoveryPlan } from './recovery.ts'
+import { runRecovery } from './recovery-run.ts'
 import { type RedundancyView, redundancyOf } from './redundancy.ts'
 import { AbsenceCheck } from './returning-disks.ts'
 import { checkNewSettings, createVolumes, planSettings } from './settings.ts'
@@ -199,23 +199,24 @@ export class Volumes {
    * @throws ShoalError `conflict` if `accepted` does not match the current plan; the errors of
    *   `AbsenceCheck.confirm`.
    */
-  async recover(name: string, accepted: string | null): Promise<RecoveryView> {
+  async recover(name: string, accepted: string | null, isRestored: boolean): Promise<RecoveryView> {
     const policies = (state: ClusterState) => policiesReadBy(state, findIntactVolume(state, name))
-    const { state, seen } = await this.#absences.confirm(policies)
+    const { state, seen } = await this.#absences.confirm(policies, isRestored)
     const gone = absentDisks(state, seen)
     const { promotions, ...plan } = planRecovery(state, findIntactVolume(state, name), gone, seen)
     if (accepted !== null && accepted !== plan.plan) throw planChanged(name)
-    const commands = promotions.map(one => ({ type: 'pg_promote', ...one }) as const)
-    const outcomes =
-      accepted === null ? [] : await new LossRecorder(this.#cluster).propose(commands)
-    const refused = outcomes.flatMap(pgResults).filter(one => one.result === 'refused').length
+    const refused = accepted === null ? 0 : await runRecovery(this.#cluster, state, promotions)
     return { ...plan, groups: promotions.length, refused }
   }
 
   /** Recovers the offline PGs of a policy. The function `recoverPolicy` has the details. */
-  async recoverPolicy(name: string, accepted: string | null): Promise<PolicyRecoveryView> {
+  async recoverPolicy(
+    name: string,
+    accepted: string | null,
+    isRestored: boolean,
+  ): Promise<PolicyRecoveryView> {
     const policies = (state: ClusterState) => [findPolicy(state, name).id]
-    const { seen } = await this.#absences.confirm(policies)
+    const { seen } = await this.#absences.confirm(policies, isRestored)
     return recoverPolicy(this.#cluster, seen, name, accepted)
   }
 

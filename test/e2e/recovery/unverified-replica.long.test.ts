@@ -91,7 +91,8 @@ scenario('the only replica left after a power failure waits for the operator', a
     /^bring back disk . on p[12], disk . on p[12];.* on p3, .* shoal cluster vouch$/,
   )
   await assertReadWaits()
-  await recoverPolicy()
+  assert.match(await recoverPolicy().then(JSON.stringify, String), 'shoal cluster vouch')
+  await recoverPolicy('--restored')
   await read(0xaa)
   for (const peer of late) renameSync(awayOf(peer), diskOf(peer))
   await demo.waitHealthy()
@@ -258,8 +259,9 @@ async function adviceFor(code: string): Promise<string> {
   return reasons.find(one => one.code === code)!.next
 }
 
-const recoverPolicy = () =>
-  demo.json('p1', 'policy', 'recover', 'default', '--allow-data-loss', '--confirm', 'default')
+const acceptLoss = ['--allow-data-loss', '--confirm', 'default']
+const recoverPolicy = (...flags: string[]) =>
+  demo.json('p1', 'policy', 'recover', 'default', ...acceptLoss, ...flags)
 const diskOf = (peer: string) => join(demo.peer(peer).dir, 'disks', 'disk1')
 const awayOf = (peer: string) => join(demo.dir, `${peer}.disk`)
 const write = (byte: number) => qemuIo(demo.uri, `write -P ${byte} 0 8M`)

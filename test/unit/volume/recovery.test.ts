@@ -241,4 +241,30 @@ recovery('a recovery first records that the existing snapshots may lose data', a
   assert.not(precedesAcceptedLoss(after, unaffected.id, 6))
 })
 
+recovery('a resync that starts meanwhile neither voids a plan nor interrupts it', async () => {
+  const { state } = setUp([3], out)
+  state.peers[2]!.state = 'down'
+  const pg = state.policies[0]!.pgs[0]!
+  /** Returns the number of refused PGs if `change` precedes the first promotion. */
+  const recoverDuring = async (change: () => void) => {
+    const changes = [change]
+    const cluster = {
+      state: async () => structuredClone(state),
+      catchUp: async () => undefined,
+      change: async () => undefined,
+      compareAndSet: async (promotion: CommandOf<'pg_promote'>) => {
+        changes.pop()?.()
+        const result = promotion.expected === pg.epoch ? 'changed' : 'refused'
+        return { type: 'pgs', results: [{ pg: promotion.pg, result }] }
+      },
+    } as unknown as ClusterPort
+    const { plan } = await recoverPolicy(cluster, nothingSeen, 'default', null)
+    pg.epoch++
+    return (await recoverPolicy(cluster, nothingSeen, 'default', plan)).refused
+  }
+  assert.is(await recoverDuring(() => pg.epoch++), 0)
+  const returnOfDisk = () => Object.assign(pg, { epoch: 9, in_sync: [1, 3], out: out.slice(1) })
+  assert.is(await recoverDuring(returnOfDisk), 1)
+})
+
 recovery.run()

@@ -25,10 +25,10 @@ test.before.each(async () => {
 })
 test.after.each(() => fixture.close())
 
-const recoverVolume = (accept: string | null = null) =>
-  fixture.api.call('volume.recover', { params: { name: 'db' }, body: { accept } })
-const recoverPolicy = (accept: string | null = null) =>
-  fixture.api.call('policy.recover', { params: { name: 'default' }, body: { accept } })
+const recoverVolume = (accept: string | null = null, options = {}) =>
+  fixture.api.call('volume.recover', { params: { name: 'db' }, body: { accept, ...options } })
+const recoverPolicy = (accept: string | null = null, options = {}) =>
+  fixture.api.call('policy.recover', { params: { name: 'default' }, body: { accept, ...options } })
 
 test('a plan is neither made nor executed while the peer answers', async () => {
   answeredAgoMs = null
@@ -70,6 +70,29 @@ test('a disk that its running peer reports as failed can be given up', async () 
     scrubs: [],
   } as unknown as Digest)
   assert.ok((await recoverPolicy()).resumed > 0)
+})
+
+test('a replica that only waits to be vouched for is recovered only if its peer was restored', async () => {
+  await fixture.mutate(state => {
+    state.peers[2]!.state = 'in'
+    state.disks[2]!.state = 'down'
+    for (const pg of state.policies[0]!.pgs) {
+      pg.in_sync = [2, 3]
+      pg.out = [{ disk: 1, out_at: 1, full: false }]
+    }
+  })
+  const disks = [{ id: 2, state: 'open', unverified: true }]
+  fixture.peer.recordDigest(2, { disks, scrubs: [] } as unknown as Digest)
+  const restored = { restored: true }
+  const requests = [recoverVolume(), recoverPolicy(), recoverVolume('plan'), recoverPolicy('plan')]
+  const [ofVolume, ofPolicy, ...refusals] = await Promise.all([
+    recoverVolume(null, restored),
+    recoverPolicy(null, restored),
+    ...requests.map(one => failure(one, 'refused')),
+  ])
+  for (const { next } of refusals) assert.match(next!, /on p2, .*shoal cluster vouch.*--restored/)
+  assert.not.match(JSON.stringify(fixture.data.proposals), 'pg_promote')
+  assert.equal([ofVolume.newer, ofPolicy.discarded], [[3], [3]])
 })
 
 test.run()
