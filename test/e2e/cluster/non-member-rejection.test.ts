@@ -106,7 +106,7 @@ test('a reinstalled machine cannot join under the name of an existing peer', asy
   const { token } = await demo.json<{ token: string }>('p1', 'cluster', 'token')
   for (let tries = 0; tries < 2; tries++) {
     const message = await refusal(again, token)
-    assert.match(message, /already has a peer named p2.*token --replace p2.* peer\.name/)
+    assert.match(message, /already has a peer named p2.* peer\.name.*token --replace p2/)
     assert.not.match(message, /--wipe|peer remove/)
   }
 })

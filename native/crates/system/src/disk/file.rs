@@ -30,7 +30,8 @@ pub enum DiskKind {
     File,
 }
 
-/// Identifies a block device until the next boot. A drive that is connected again gets another ID.
+/// Identifies a block device or a file until the next boot. A drive that is connected again gets another
+/// ID, and so does a file that is created again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeviceId {
     number: u64,
@@ -179,16 +180,21 @@ impl DiskFile {
         if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
 
-    /// Returns the identity of a block device, or `None` for a file.
+    /// Returns the identity of the device or the file, or `None` if the kernel does not tell it.
     pub fn device_id(&self) -> Option<DeviceId> {
         /// The ioctl that returns the sequence number of a disk: `_IOR(0x12, 128, __u64)` in
         /// linux/fs.h.
         const BLKGETDISKSEQ: libc::c_ulong = 0x8008_1280;
+        let found = self.file.metadata().ok()?;
+        if self.kind == DiskKind::File {
+            // File systems reuse the numbers of inodes.
+            let born = found.created().ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
+            return Some(DeviceId { number: found.ino(), sequence: born.as_nanos() as u64 });
+        }
         let mut sequence = 0_u64;
         // SAFETY: the ioctl writes one u64.
-        let is_known = self.kind == DiskKind::Raw
-            && unsafe { libc::ioctl(self.fd(), BLKGETDISKSEQ, &mut sequence) } == 0;
-        is_known.then(|| Some(DeviceId { number: self.file.metadata().ok()?.rdev(), sequence }))?
+        let is_known = unsafe { libc::ioctl(self.fd(), BLKGETDISKSEQ, &mut sequence) } == 0;
+        is_known.then_some(DeviceId { number: found.rdev(), sequence })
     }
 
     /// Makes later reads come from the medium, also of the log device. After a failed write-back, the page

@@ -43,7 +43,7 @@ pub(super) enum BlankRule {
     /// Any blank disk may be formatted, because the operator has asked for the disk at this path.
     Any,
     /// Only a blank disk that is not a replacement may be formatted: a file of zeros, a disk whose
-    /// formatting was interrupted, and the block device on which the store has served in this
+    /// formatting was interrupted, and the device or file on which the store has served in this
     /// process, if there is one.
     Own(Option<DeviceId>),
     /// Any blank disk may be formatted, once the machine has detected its drives, because the
