@@ -55,6 +55,7 @@ fn use_state(state: &ClusterState) {
     for &disk in state.disks().keys() {
         local::pending_scrubs(state, disk);
         local::lost_blocks_on(state, disk);
+        local::disputes_on(state, disk);
         local::layers_to_purge(state, disk).for_each(drop);
     }
 }

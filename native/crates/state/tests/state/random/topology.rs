@@ -58,15 +58,15 @@ pub fn peers(draw: &mut Draw<'_>) -> Command {
     let grant = any_grant(draw);
     let other = any_grant(draw);
     match draw.below(19) {
-        18 if !draw.state.peers().values().any(Peer::is_restricted) => match draw.any(draw.state.access().join_tokens().iter().filter(|(_, token)| token.grants.is_some())) {
+        2 | 18 if !draw.state.peers().values().any(Peer::is_restricted) => match draw.any(draw.state.access().join_tokens().iter().filter(|(_, token)| token.grants.is_some())) {
             Some((&hash, _)) => Command::UseToken { hash, peer: new_peer(8) },
             None => Command::CreateToken { hash: key(2), expires_ms: u64::MAX, witness: false, grants: Some(vec![grant]) },
         },
-        18 => Command::ChangeGrants { peer: restricted, add: vec![grant], remove: vec![other.scope] },
+        2 | 18 => Command::ChangeGrants { peer: restricted, add: vec![grant], remove: vec![other.scope] },
         17 if draw.percent(30) => Command::SetPreferredZone { zone: Some(draw.name("z", 2)) },
         17 => Command::SetExclusions { exclusions: vec![Exclusion { peer, cause: ExclusionCause::Partition, others: [draw.peer()].into() }] },
         0 => Command::AddPeer { peer: any_peer(draw) },
-        1 | 2 => Command::RemovePeer { peer },
+        1 => Command::RemovePeer { peer },
         3 => Command::UpdatePeer { peer, name: None, addresses: None, domains: None, state: Some(state), maintenance_until_ms: None },
         4 => Command::UpdatePeer { peer, name: Some(draw.name("p", 9)), addresses: None, domains: Some(Domains { rack: draw.name("r", 3), zone: draw.name("z", 2) }), state: None, maintenance_until_ms: Some(draw.duration_ms()) },
         5 if draw.state.maintenance().never_vote.contains(&peer) && draw.state.level() >= 5 => Command::RestoreVote { peer },
