@@ -34,6 +34,7 @@ import type { RunningTask, TaskKind } from '../../tasks/task-kind.ts'
 import { completeImport, snapshotImport } from '../transfers/partial-volume.ts'
 import type { Sessions } from '../transfers/sessions.ts'
 import { choosePolicy, refuseTaken, type Volumes } from '../volumes.ts'
+import type { RecordedAccess } from './access.ts'
 import type { Placement, Workspace, Workspaces } from './workspaces.ts'
 
 /** The attempts of a copy, which a restart of the data process interrupts. */
@@ -42,15 +43,9 @@ const copiesMax = 3
 const remarks = { countMax: 20, lengthMax: 300 }
 
 /** The data of an import's record. */
-export interface Import extends ImportSettings, Placement {
+export interface Import extends ImportSettings, Placement, RecordedAccess {
   snapshot?: string | undefined
-  /** The URL without its secrets, or the name of the uploaded file. */
-  source: string
   is_upload: boolean
-  /** Whether the request has `ImportSecrets`, which only the first peer knows. */
-  has_secrets: boolean
-  proxy?: string | undefined
-  ca?: string | undefined
   format?: string | undefined
   checksum?: string | undefined
   force: boolean
@@ -172,11 +167,11 @@ async function orderFor(
   { id, data }: Task,
   { dir, files, user }: Workspace,
 ): Promise<Omit<ReaderOrder, 'socket'>> {
-  const secrets = data.has_secrets ? await workspaces.secrets(id) : {}
+  const secrets = await workspaces.secrets(id)
   const source = data.is_upload ? data.source : (secrets?.url ?? data.source)
-  if (!secrets || (data.is_upload && !(await exists(join(files, source))))) {
+  if ((data.has_secrets && !secrets) || (data.is_upload && !(await exists(join(files, source))))) {
     throw new ShoalError('io', `the import of ${data.volume} has lost its source`, {
-      why: `only the peer that had begun it had the ${data.is_upload ? 'image' : 'secret of the URL'}`,
+      why: `only the peer that had begun it had the ${data.is_upload ? 'image' : 'secret of the URL or of its proxy'}`,
       next: 'start the import again',
     })
   }

@@ -8,19 +8,17 @@ import type { Caller } from '../../../common/roles.ts'
 import type { ImportSettings } from '../../../common/unfinished-imports.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import type { Decision } from '../../../data/transaction.ts'
-import { redact } from '../../../images/layers.ts'
 import { checkUrl, parseChecksum } from '../../../images/staging.ts'
 import { projectLookup } from '../../../state/documents/projects.ts'
 import { destinationsOf } from '../../../state/documents/task-destinations.ts'
 import { type NewTask, newTaskId, startTask, tasksOfKind } from '../../../state/documents/tasks.ts'
 import { probeSteps, type TaskKind } from '../../tasks/task-kind.ts'
+import { splitAccess } from './access.ts'
 import { type Import, type ImportContext, importTask } from './import-task.ts'
 import { storeUpload } from './workspaces.ts'
 
 /** The most unfinished imports of one project. Each needs room in a peer's temporary directory. */
 const importsPerProjectMax = 4
-/** The most characters of certificates that a record takes. */
-const recordedCaLengthMax = 16_384
 
 /** What both kinds of request state. */
 export interface NewImport extends ImportSettings {
@@ -67,16 +65,13 @@ export class Imports {
   async download(request: NewImport & Download, caller: Caller): Promise<StartedImport> {
     const { url, proxy, ca, temp_dir, ...wanted } = request
     checkUrl(url)
-    const source = redact(url)
-    const hasLargeCa = (ca?.length ?? 0) > recordedCaLengthMax
-    const has_secrets = source !== url || redact(proxy ?? '') !== (proxy ?? '') || hasLargeCa
-    const access = has_secrets ? { temp_dir } : { temp_dir, proxy, ca }
-    const data = { ...dataOf(wanted), ...access, source, has_secrets, is_upload: false }
+    const { recorded, local } = splitAccess({ url, proxy, ca })
+    const data = { ...dataOf(wanted), ...recorded, temp_dir, is_upload: false }
     const { cluster, workspaces } = this.#context
     const task = await this.#plan(await cluster.state(), data, caller)
     const { id } = task
     return workspaces.prepare(id, async () => {
-      if (has_secrets) await workspaces.saveSecrets(id, { url, proxy, ca })
+      if (local) await workspaces.saveSecrets(id, local)
       const started = await this.#start(task, caller)
       if (!started.changed) await workspaces.remove(id)
       return started
