@@ -12,11 +12,8 @@ import { formatSize } from '../../common/units.ts'
 type Backup = Reply<'backup.list'>[number]
 type Result = Omit<Reply<'backup.verify'>, 'earlier'>
 
-/**
- * The most backups and bytes that one API call verifies, so that results appear while the command
- * runs.
- */
-const batchMax = { backups: 100, bytes: 2 ** 30 }
+/** The most backups that one API call verifies. */
+const batchMax = 1_000
 
 export default class BackupVerify extends ShoalCommand {
   static override summary = 'Read and check backups, now or periodically'
@@ -140,7 +137,7 @@ export default class BackupVerify extends ShoalCommand {
   }
 }
 
-/** Yields the result for each backup. Those of one chain share a call, which lists that chain once. */
+/** Yields the result for each backup. Those of one volume share a task, which outlives the command. */
 async function* verifyAll(api: ApiClient, backups: Backup[]): AsyncGenerator<[Backup, Result]> {
   for (const batch of batchesOf(backups)) {
     const { target, volume, snapshot } = batch.at(-1)!
@@ -155,10 +152,7 @@ function batchesOf(backups: Backup[]): Backup[][] {
   const batches: Backup[][] = []
   for (const backup of backups) {
     const batch = batches.at(-1) ?? []
-    const bytes = batch.reduce((sum, one) => sum + (one.stored ?? 0), 0)
-    const hasRoom = batch.length < batchMax.backups && bytes < batchMax.bytes
-    const isSameChain = batch[0]?.volume === backup.volume && batch[0].chain === backup.chain
-    if (hasRoom && isSameChain) batch.push(backup)
+    if (batch.length < batchMax && batch[0]?.volume === backup.volume) batch.push(backup)
     else batches.push([backup])
   }
   return batches

@@ -70,6 +70,7 @@ test('every kind of task has a scenario that interrupts it', () =>
   }))
 
 for (const [title, scenario] of Object.entries(simulatedScenarios)) {
+  if (!title.match(process.env.SHOAL_TASK ?? '')) continue
   test(`${title} survives a crash after each commit`, async () => {
     let commits = 1
     while (await crashAfter(title, scenario, commits)) commits++
@@ -151,6 +152,25 @@ async function show({ stage, cluster, world }: Site, id: string | undefined) {
   const { state, error } = await stage.require(cluster, 'task.show', { params: { id: id! } })
   return [state, error?.code]
 }
+
+test('a verification of several chains outlives its client', () =>
+  simulate(async site => {
+    const { stage, cluster, world } = site
+    await site.setUp(null)
+    for (const full of [true, false, true]) {
+      await stage.require(cluster, 'backup.create', { body: { ...job, full } })
+      await world.pass(60_000)
+    }
+    const earlier = (await site.list()).map(one => one.snapshot)
+    const request = { ...job, snapshot: earlier.pop()!, earlier }
+    const control = cluster.peer(1)!.control!
+    const { sites, recordedTasks } = control.services
+    const lost = AbortSignal.abort()
+    control.run(() => void sites.stored.verify(request, null, lost).catch(() => undefined))
+    await world.pass(60_000)
+    const { state, result } = (await recordedTasks.lastOutcome('verify-db@vault', null))!
+    assert.equal([state, result], ['done', { backups: 3, damaged: 0 }])
+  }))
 
 test('a backup that fails says why, and one that is cancelled says so', () =>
   simulate(async site => {

@@ -243,7 +243,13 @@ export class StoredBackups {
     signal: AbortSignal,
   ): Promise<VerifyView & { earlier: VerifyView[]; task?: string }> {
     const { archive, all, id } = await this.#find(selector)
-    const others = earlier.map(snapshot => select({ ...selector, snapshot }, all))
+    const others: Entry[] = []
+    for (const snapshot of earlier) {
+      const one = { ...selector, snapshot }
+      // An earlier chain may be stored under a former name of the volume.
+      const isListed = all.some(entry => entry.snapshot === snapshot)
+      others.push(isListed ? select(one, all) : (await this.#find(one)).id)
+    }
     const ids = [...others, id].map(idOf)
     const { task, views } = await this.#verifier.verify(archive, ids, prefix, signal)
     return { ...views.at(-1)!, earlier: views.slice(0, -1), ...(task && { task }) }

@@ -86,7 +86,7 @@ export class Verifier {
 
   /**
    * Reads and checks every object of some backups of one volume, and drops the findings that no longer hold.
-   * Those that the last one builds on share its listings.
+   * Those of one chain share its listings.
    */
   verify(
     archive: Archive,
@@ -102,13 +102,20 @@ export class Verifier {
     const subject = { target: archive.name, volume: last.volume, prefix, progress }
     return this.tasks.run(subject, request, async signal => {
       await new FindingLog(this.#context.cluster, archive.name).recheck(archive, last.volume)
-      const shared = await this.#list(archive, last, Math.min(...ids.map(id => id.sequence)))
-      for (const id of ids) progress.total += shared.links[id.sequence]?.manifest?.stored_bytes ?? 0
+      const listings = new Map<BackupId, Listing>()
+      for (const chain of Map.groupBy(ids, id => `${id.volume}/${id.chain}`).values()) {
+        signal.throwIfAborted()
+        const end = chain.at(-1)!
+        const shared = await this.#list(archive, end, Math.min(...chain.map(id => id.sequence)))
+        for (const id of chain) {
+          const manifest = shared.links[id.sequence]?.manifest
+          if (id === end || manifest?.snapshot === id.snapshot) listings.set(id, shared)
+          progress.total += manifest?.stored_bytes ?? 0
+        }
+      }
       const views: VerifyView[] = []
       for (const id of ids) {
-        const link = id.chain === last.chain ? shared.links[id.sequence] : undefined
-        const isShared = id === last || link?.manifest?.snapshot === id.snapshot
-        const listing = isShared ? shared : await this.#list(archive, id, id.sequence)
+        const listing = listings.get(id) ?? (await this.#list(archive, id, id.sequence))
         const reading = { signal, position: '', afterPart }
         views.push(await this.#verifyListed(archive, id, listing, reading))
       }

@@ -1,5 +1,5 @@
 // The task of `shoal backup verify`. Its request does the work, because the reply has more results than an
-// outcome has room for, and because a verification needs no leader. The task ends with that request.
+// outcome has room for, and because a verification needs no leader. The work continues if the client leaves.
 
 import { ShoalError, toShoalError } from '../../../common/errors.ts'
 import {
@@ -49,10 +49,13 @@ export class VerifyTasks {
     this.#context = context
   }
 
-  /** Runs `work` as a task, or without one if that cannot be recorded. Its signal also aborts with the task. */
+  /**
+   * Runs `work` as a task, whose cancellation aborts its signal. If no task can be recorded, nothing else
+   * could end the work or keep its outcome, so it ends with its `request`.
+   */
   async run(
     subject: Subject,
-    signal: AbortSignal,
+    request: AbortSignal,
     work: (signal: AbortSignal) => Promise<VerifyView[]>,
   ): Promise<{ task: string | null; views: VerifyView[] }> {
     const id = newTaskId(`verify-${subject.volume}@${subject.target}`)
@@ -63,14 +66,15 @@ export class VerifyTasks {
       return ended.promise
     })
     const isRecorded = await this.#start(id, subject).catch(() => false)
+    const signal = isRecorded ? stop.signal : AbortSignal.any([request, stop.signal])
     let ending: Ending = { state: 'cancelled' }
     try {
-      const views = await work(AbortSignal.any([signal, stop.signal]))
+      const views = await work(signal)
       ending = endingOf(subject, views)
       return { task: isRecorded ? id : null, views }
     } catch (thrown) {
       if (stop.signal.aborted) throw new ShoalError('conflict', `${id} was cancelled`)
-      if (!signal.aborted) ending = { state: 'failed', error: toTaskError(toShoalError(thrown)) }
+      ending = { state: 'failed', error: toTaskError(toShoalError(thrown)) }
       throw thrown
     } finally {
       // If this fails, the step ends the task.
