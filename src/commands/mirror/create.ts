@@ -18,10 +18,9 @@ export default class MirrorCreate extends ShoalCommand {
   static override examples = [
     '<%= config.bin %> mirror create shop db0 db0-log --to site-b --every 5m --limit 100MiB',
   ]
-  static override strict = false
   static override args = {
     name: Args.string({ required: true, description: 'mirror name' }),
-    volume: Args.string({ required: true, description: 'one or more volumes' }),
+    volume: Args.string({ required: true, multiple: true, description: 'one or more volumes' }),
   }
   static override flags = {
     ...ifAbsentFlag,
@@ -45,12 +44,12 @@ export default class MirrorCreate extends ShoalCommand {
   }
 
   async run(): Promise<void> {
-    const { args, argv, flags } = await this.parse(MirrorCreate)
+    const { args, flags } = await this.parse(MirrorCreate)
     const api = this.client(flags)
     const { name } = args
     const body: Body<'mirror.create'> = {
       name,
-      volumes: argv.slice(1) as string[],
+      volumes: args.volume,
       remote: flags.to,
       every_ms: parsePositiveDuration(flags.every),
       decrypt: flags.decrypt,

@@ -25,10 +25,13 @@ export default class VolumeClone extends ShoalCommand {
     '<%= config.bin %> volume clone db0 db1 --size 200GiB',
     '<%= config.bin %> volume clone db0 test0 --at 6h --keep 3d',
   ]
-  static override strict = false
   static override args = {
     snapshot: Args.string({ required: true, description: 'VOLUME@NAME, or a volume' }),
-    name: Args.string({ required: true, description: 'name of the new volume; may be repeated' }),
+    name: Args.string({
+      required: true,
+      multiple: true,
+      description: 'name of the new volume; may be repeated',
+    }),
   }
   static override flags = {
     policy: Flags.string({
@@ -59,13 +62,13 @@ export default class VolumeClone extends ShoalCommand {
   }
 
   async run(): Promise<void> {
-    const { args, argv, flags } = await this.parse(VolumeClone)
+    const { args, flags } = await this.parse(VolumeClone)
     this.reportChange()
     const operation = isSnapshotName(args.snapshot) ? 'volume.clone' : 'volume.clone_current'
     const clones = await this.client(flags).call(operation, {
       params: { name: args.snapshot },
       body: {
-        names: argv.slice(1) as string[],
+        names: args.name,
         policy: flags.policy ?? null,
         labels: parseLabels(flags.label ?? []),
         size: flags.size === undefined ? undefined : parseSize(flags.size),

@@ -13,20 +13,19 @@ export default class VolumeLabel extends ShoalCommand {
     '<%= config.bin %> volume label db0 team=web',
     '<%= config.bin %> volume label db0 --remove team',
   ]
-  static override strict = false
   static override args = {
     name: Args.string({
       required: true,
       description: 'volume name, or VOLUME@NAME for a snapshot',
     }),
-    label: Args.string({ description: 'KEY=VALUE; may be repeated' }),
+    label: Args.string({ multiple: true, description: 'KEY=VALUE; may be repeated' }),
   }
   static override flags = removeLabelFlag
 
   async run(): Promise<void> {
-    const { args, argv, flags } = await this.parse(VolumeLabel)
+    const { args, flags } = await this.parse(VolumeLabel)
     const api = this.client(flags)
-    const labels = parseLabelChanges(argv.slice(1) as string[], flags.remove)
+    const labels = parseLabelChanges(args.label ?? [], flags.remove)
     const input = { params: { name: args.name }, body: { labels } }
     if (isSnapshotName(args.name)) {
       this.reportChange()
