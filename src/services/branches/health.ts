@@ -7,6 +7,7 @@ import { volumeWithId } from '../../state/lookups.ts'
 import { resetSchedules } from '../../state/schedules/resets.ts'
 import { expiringClones } from '../../state/volume-subsets.ts'
 import type { HealthSource } from '../cluster/health-source.ts'
+import { idleGraceMs } from './clone-expiry.ts'
 import { checkExpirable, obstacleOf } from './obstacles.ts'
 
 /** How long before its expiry the status names a clone. */
@@ -28,14 +29,21 @@ function expiryFinding(state: ClusterState, clone: VolumeRecord, nowMs: number):
   const { expires_ms } = clone.expiry!
   const time = new Date(expires_ms).toISOString().replace(/\.\d+Z$/, 'Z')
   const next = `to keep it: shoal volume set ${name} --keep DURATION`
-  const hasExpired = expires_ms <= expiryTimeMs(state, nowMs)
-  const obstacle = hasExpired ? obstacleOf(() => checkExpirable(state, clone, nowMs)) : null
-  if (obstacle) {
-    const message = `the clone ${name} has expired, and is purged as soon as nothing holds it: ${obstacle.message}`
+  if (expires_ms <= Math.max(nowMs, expiryTimeMs(state, nowMs))) {
+    const message = `the clone ${name} has expired, and is purged ${describeHold(state, clone, nowMs)}`
     return { health: 'ok', code: 'clone_expired', message, next }
   }
   const message = `the clone ${name} expires at ${time}, and is then purged unless it is in use`
   return { health: 'ok', code: 'clone_expiring', message, next }
+}
+
+/** Returns the clause that says what the purge of an expired clone waits for. */
+function describeHold(state: ClusterState, clone: VolumeRecord, nowMs: number): string {
+  if (state.clock.suspended_ms !== null) return 'once expiry is no longer suspended'
+  const obstacle = obstacleOf(() => checkExpirable(state, clone, nowMs))
+  if (obstacle) return `as soon as nothing holds it: ${obstacle.message}`
+  // Only the leader knows when the last user has left.
+  return `once it has been unused for ${idleGraceMs / 60_000} minutes`
 }
 
 function skipFindings(state: ClusterState): Finding[] {

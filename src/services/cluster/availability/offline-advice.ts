@@ -4,6 +4,7 @@ import { groupByDrive } from '../../../common/drive-labels.ts'
 import { countUsable } from '../../../common/shards.ts'
 import { downDisks } from '../../../data/presence.ts'
 import { type ClusterState, type DiskRecord, dataShards, width } from '../../../data/state.ts'
+import { disposablePolicies } from '../../../state/documents/disposable.ts'
 import { hasDiverged } from '../../../state/documents/tie-break.ts'
 import { adoptCommand, isReplaced } from '../membership/replaced-peers.ts'
 
@@ -26,12 +27,14 @@ export function writeOffAdvice(
   const ids = new Set(disks.map(disk => disk.id))
   const away = downDisks(state)
   const isUp = (disk: number) => !away.has(disk) && !ids.has(disk)
-  const waiting = state.policies.find(policy =>
+  const waiting = state.policies.filter(policy =>
     policy.pgs.some(
       pg => pg.in_sync.some(disk => ids.has(disk)) && countUsable(pg, isUp) < dataShards(policy),
     ),
   )
-  if (waiting) return `shoal policy recover ${waiting.name}`
+  const disposable = disposablePolicies(state)
+  const lasting = waiting.find(policy => !disposable.has(policy.id))
+  if (lasting) return `shoal policy recover ${lasting.name}`
   const left = state.disks.filter(disk => disk.state === 'in' && isUp(disk.id))
   const peers = new Set(left.map(disk => disk.peer)).size
   const lacksRoom = state.policies.some(
@@ -39,7 +42,9 @@ export function writeOffAdvice(
       (policy.failure_domain === 'disk' ? groupByDrive(left).length : peers) < width(policy) &&
       policy.pgs.some(pg => pg.members.some(disk => ids.has(disk))),
   )
-  return lacksRoom ? replace : `${remove} --force`
+  // The disposable policies only stand in the way of the step that the other volumes need.
+  const recoveries = waiting.map(policy => `shoal policy recover ${policy.name}`)
+  return [...recoveries, lacksRoom ? replace : `${remove} --force`].join('; after that: ')
 }
 
 /**

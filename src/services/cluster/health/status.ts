@@ -82,14 +82,15 @@ export function clusterStatus(input: StatusInput, sources: HealthSources): Statu
     ? all.filter(one => one.code === 'peer_cloned')
     : withRecycleBinAdvice(state, all)
   const findings = withCauses(current, withMaintenance(state, own, context), liveness)
+  const { blockedIds, ...volumes } = volumeCounts(context)
   const answers = {
     reasons: findings.map(toReason),
     ...(losses.length > 0 && { survival: survivalOf(losses) }),
-    volumes: volumeCounts(context),
+    volumes,
   }
   return {
     health: worst(findings.map(finding => finding.health)),
-    summary: summaryOf(withDeadDrainers(state, liveness), answers),
+    summary: summaryOf(withDeadDrainers(state, liveness), answers, blockedIds),
     ...answers,
     cluster: {
       name: state.name,
@@ -171,7 +172,7 @@ function allTasks(input: StatusInput): TaskView[] {
   ]
 }
 
-function volumeCounts(context: HealthContext): StatusView['volumes'] {
+function volumeCounts(context: HealthContext): StatusView['volumes'] & { blockedIds: number[] } {
   const { state, presenceOf, isRunning } = context
   const cutOff = cutOffVolumes(state)
   // A peer that runs although it is down has clients, but reaches no leader and not all replicas.
@@ -190,14 +191,15 @@ function volumeCounts(context: HealthContext): StatusView['volumes'] {
   const isHealthy =
     cutOff.size === 0 &&
     ![...ofPolicy.values()].some(one => ['degraded', 'blocked', 'empty'].includes(one))
-  if (isHealthy) return { total, degraded: 0, blocked: 0 }
-  const states = state.volumes
-    .filter(isActive)
-    .map(volume =>
-      cutOff.has(volume.id)
-        ? 'blocked'
-        : worstState(policiesReadBy(state, volume).map(id => ofPolicy.get(id)!)),
-    )
-  const count = (...wanted: PolicyState[]) => states.filter(one => wanted.includes(one)).length
-  return { total, degraded: count('degraded'), blocked: count('blocked', 'empty') }
+  if (isHealthy) return { total, degraded: 0, blocked: 0, blockedIds: [] }
+  const active = state.volumes.filter(isActive)
+  const states = active.map(volume =>
+    cutOff.has(volume.id)
+      ? 'blocked'
+      : worstState(policiesReadBy(state, volume).map(id => ofPolicy.get(id)!)),
+  )
+  const idsOf = (...wanted: PolicyState[]) =>
+    active.filter((_, index) => wanted.includes(states[index]!)).map(one => one.id)
+  const blockedIds = idsOf('blocked', 'empty')
+  return { total, degraded: idsOf('degraded').length, blocked: blockedIds.length, blockedIds }
 }

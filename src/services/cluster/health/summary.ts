@@ -9,7 +9,8 @@ import { countUsable } from '../../../common/shards.ts'
 import { describeRisks, describeSurvived, type Survival } from '../../../common/survival.ts'
 import { downDisks } from '../../../data/presence.ts'
 import { type ClusterState, memberNoun, type PolicyRecord, width } from '../../../data/state.ts'
-import { disposablePolicies } from '../../../state/documents/disposable.ts'
+import { disposablePolicies, isDisposable } from '../../../state/documents/disposable.ts'
+import { volumeWithId } from '../../../state/lookups.ts'
 import { activeCounts } from '../../../state/volume-subsets.ts'
 import { volumesOnDownPeers } from '../availability/peer-findings.ts'
 import { availabilityOf } from '../views.ts'
@@ -19,9 +20,13 @@ type Status = Static<typeof StatusSchema>
 type Facts = Pick<Status, 'reasons' | 'volumes' | 'survival'>
 type Reason = Status['reasons'][number]
 
-/** Returns the summary of a status that was computed from `state`. */
-export function summaryOf(state: ClusterState, status: Facts): Status['summary'] {
-  const answer = { volumes: describeVolumes(state, status), data: describeData(state, status) }
+/** Returns the summary of a status that was computed from `state`, and has the volumes `blockedIds` blocked. */
+export function summaryOf(
+  state: ClusterState,
+  status: Facts,
+  blockedIds: readonly number[] = [],
+): Status['summary'] {
+  const answer = describeState(state, status, blockedIds)
   const [incident] = worstFirst(incidentsOf(status.reasons))
   if (!incident || incident.severity === 'ok') return { ...answer, event: null, next: null }
   // The line about the volumes cannot say which of their clients are affected.
@@ -29,6 +34,23 @@ export function summaryOf(state: ClusterState, status: Facts): Status['summary']
   const events = [incident, ...(stopped ? [stopped] : [])]
   const event = events.map(one => sentence(state, briefOf(one).message)).join(' ')
   return { ...answer, event, next: briefOf(incident).next }
+}
+
+/** Describes the volumes and their data. If only disposable volumes are blocked, the others come first. */
+function describeState(
+  state: ClusterState,
+  status: Facts,
+  blockedIds: readonly number[],
+): Pick<Status['summary'], 'volumes' | 'data'> {
+  const { total, degraded, blocked } = status.volumes
+  const areDisposable = blockedIds.every(id => isDisposable(state, volumeWithId(state, id)!))
+  if (blockedIds.length === 0 || !areDisposable || hasImpact(status, 'no_view'))
+    return { volumes: describeVolumes(state, status), data: describeData(state, status) }
+  const rest = { ...status, volumes: { total: total - blocked, degraded, blocked: 0 } }
+  const data = describeData(state, rest)
+  const aside = `${blocked} disposable ${blocked === 1 ? 'volume is' : 'volumes are'} blocked.`
+  if (blocked === total) return { volumes: aside, data }
+  return { volumes: `${describeVolumes(state, rest, new Set(blockedIds))} ${aside}`, data }
 }
 
 function impactOf({ code, severity }: Reason): Impact | undefined {
@@ -39,18 +61,20 @@ function hasImpact({ reasons }: Facts, impact: Impact): boolean {
   return reasons.some(reason => impactOf(reason) === impact)
 }
 
-function describeVolumes(state: ClusterState, status: Facts): string {
+/** Describes the volumes. `omitted` has the IDs of the disposable ones that `status` does not count. */
+function describeVolumes(state: ClusterState, status: Facts, omitted = new Set<number>()): string {
   const { total, degraded, blocked } = status.volumes
   if (hasImpact(status, 'no_view')) return 'This peer cannot tell whether the volumes are working.'
   if (total === 0) return 'The cluster has no volumes.'
-  const all = total === 1 ? 'The only volume is' : `All ${total} volumes are`
+  const noun = omitted.size > 0 ? 'regular volume' : 'volume'
+  const all = total === 1 ? `The only ${noun} is` : `All ${total} ${noun}s are`
   if (blocked === total) return `${all} blocked.`
   if (blocked > 0) return `${blocked} of ${total} volumes ${blocked === 1 ? 'is' : 'are'} blocked.`
   if (hasImpact(status, 'stops_clients')) return 'Some I/O is blocked or fails.'
   if (status.reasons.some(one => one.severity !== 'ok' && impactOf(one) === 'lost_data'))
     return 'Some reads fail.'
   if (!state.reachable) return `${all} working, but nothing can be attached or changed.`
-  const unserved = volumesOnDownPeers(state).length
+  const unserved = volumesOnDownPeers(state).filter(one => !omitted.has(one.id)).length
   if (unserved >= total) return `${all} attached on a peer that is down.`
   if (unserved > 0) return describeUnserved(state, status, unserved)
   if (degraded === 0) return `${all} working.`
