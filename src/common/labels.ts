@@ -33,6 +33,9 @@ export const scheduleLabel = 'shoal.schedule'
 /** The label of the snapshot that holds the content which a rollback has replaced. */
 export const undoLabel = 'shoal.undo'
 
+/** The label that tells how many volumes were captured together with a snapshot, including its own. */
+export const groupSizeLabel = 'shoal.group-size'
+
 /**
  * The label that marks the volume of an unfinished import. Its value is the volume's final name, or
  * the disk of a libvirt domain.

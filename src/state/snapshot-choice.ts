@@ -1,7 +1,7 @@
 // Chooses snapshots by their time, and finds those that were taken together. Clones, resets and rollbacks
 // share this, so that `--at` means the same for each of them.
 import { ShoalError } from '../common/errors.ts'
-import { undoLabel } from '../common/labels.ts'
+import { groupSizeLabel, undoLabel } from '../common/labels.ts'
 import { isSnapshotName } from '../common/names.ts'
 import {
   type ClusterState,
@@ -101,4 +101,32 @@ export function otherMembers(
       const snapshot = snapshotsOf(volume).find(one => groups.has(one.group))
       return snapshot ? [{ volume, snapshot }] : []
     })
+}
+
+/** A group that has lost members, because they have expired, or they or their volumes were deleted. */
+export interface BrokenGroup {
+  /** One of the members that are left. */
+  member: OwnedSnapshot
+  /** The number of volumes that were captured. */
+  size: number
+  /** The number of those that no longer have their snapshot. */
+  lost: number
+}
+
+/** Returns those groups of `snapshots` that are known to have lost members. */
+export function brokenGroups(
+  state: ClusterState,
+  snapshots: readonly OwnedSnapshot[],
+): BrokenGroup[] {
+  const members = new Map(snapshots.map(one => [one.snapshot.group, one]))
+  const left = new Map<number, number>()
+  for (const volume of snapshottedVolumes(state).filter(isActive)) {
+    const groups = new Set(snapshotsOf(volume).map(one => one.group))
+    for (const group of groups) left.set(group, (left.get(group) ?? 0) + 1)
+  }
+  return [...members].flatMap(([group, member]) => {
+    const size = Number(member.snapshot.labels[groupSizeLabel] ?? 0)
+    const lost = size - (left.get(group) ?? 0)
+    return lost > 0 ? [{ member, size, lost }] : []
+  })
 }

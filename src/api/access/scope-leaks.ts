@@ -2,7 +2,13 @@
 // every route: the labels by which a host selects volumes, and the relatives of a volume in a reply.
 
 import { ShoalError } from '../../common/errors.ts'
-import { backupLabels, engineNameLabel, scheduleLabel, undoLabel } from '../../common/labels.ts'
+import {
+  backupLabels,
+  engineNameLabel,
+  groupSizeLabel,
+  scheduleLabel,
+  undoLabel,
+} from '../../common/labels.ts'
 import type { Caller } from '../../common/roles.ts'
 import type { TaskView } from '../../services/tasks/task-view.ts'
 import type { HostView } from '../../services/volume/iscsi/hosts.ts'
@@ -53,12 +59,19 @@ export function hostsInScope(caller: Caller, hosts: HostView[]): HostView[] {
 /**
  * Refuses a request that sets a label which schedules and backups reserve for themselves. A
  * snapshot with such a label would be backed up without the checks of a backup, or would displace
- * the snapshots of other volumes in the retention of a group, or would count as frozen or as an undo.
+ * the snapshots of other volumes in the retention of a group, or would count as frozen, as an undo or as
+ * the member of a group.
  * @throws ShoalError `usage` if any caller would set one. Removing it is allowed.
  */
 export function refuseSchedulingLabels(body: unknown): void {
   const { labels } = (body ?? {}) as { labels?: Record<string, unknown> }
-  const reserved = [scheduleLabel, consistencyLabel, undoLabel, ...Object.values(backupLabels)]
+  const reserved = [
+    scheduleLabel,
+    consistencyLabel,
+    undoLabel,
+    groupSizeLabel,
+    ...Object.values(backupLabels),
+  ]
   const found = reserved.find(key => typeof labels?.[key] === 'string')
   if (found === undefined) return
   throw new ShoalError(

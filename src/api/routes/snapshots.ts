@@ -160,12 +160,14 @@ export const snapshotRoutes = {
       reply: Type.Object({
         undo_snapshot: Nullable(Type.String({ description: 'it has the earlier content' })),
         others: RollbackSchema.properties.others,
+        lost_members: RollbackSchema.properties.lost_members,
       }),
     },
     async input => {
       const request = { ...input.body, snapshots: [input.params.name] }
-      const { undo_snapshots, others } = await input.services.rollbacks.run(request, input)
-      return { undo_snapshot: undo_snapshots[0] ?? null, others }
+      const result = await input.services.rollbacks.run(request, input)
+      const { undo_snapshots, others, lost_members } = result
+      return { undo_snapshot: undo_snapshots[0] ?? null, others, lost_members }
     },
   ),
   'snapshot.rollback_group': define(
@@ -180,6 +182,9 @@ export const snapshotRoutes = {
           description: 'VOLUME@SNAPSHOT, or with `at_ms` the names of volumes',
         }),
         at_ms: SnapshotTime,
+        whole_groups: Type.Optional(
+          Type.Boolean({ description: 'refuse a snapshot whose group has lost a member' }),
+        ),
         ...rollbackFields,
       }),
       reply: RollbackSchema,

@@ -379,4 +379,7 @@ export const RollbackSchema = Type.Object({
   others: Type.Array(Type.String(), {
     description: 'the snapshots of further volumes that were taken at the same instant',
   }),
+  lost_members: Type.Integer({
+    description: 'the number of snapshots that were taken at the same instant, and no longer exist',
+  }),
 })

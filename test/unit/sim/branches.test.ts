@@ -103,6 +103,9 @@ test('a clone is purged after its time and its use, and the status says so befor
     await release()
     await site.world.pass(5 * 60_000)
     assert.ok(find('a'), 'its user may only be restarting')
+    const { reasons } = (await site.stage.status(site.cluster))!
+    const notice = reasons.find(one => one.code.startsWith('clone_'))!
+    assert.match(notice.message, /has expired.*10 minutes/)
     await site.world.pass(11 * 60_000)
     assert.equal(
       site.cluster.state.volumes.map(one => one.name),
@@ -184,8 +187,33 @@ test('a disposable policy blocks no maintenance, makes no error, and gets no sna
     await site.world.outside.sleep(60_000)
     assert.is((await site.stage.status(site.cluster))!.health, 'warn')
     assert.ok((await site.codes()).includes('disposable_blocked'))
+    const { summary } = (await site.stage.status(site.cluster))!
+    assert.match(summary.volumes, /^The only regular volume is working.* 1 disposable volume is/)
+    assert.match(summary.next!, /shoal policy recover scratch.*shoal peer (replace|remove)/)
     const body = { volumes: ['dev-a'], purge: true }
     assert.is((await asDeveloper('volume.delete_several', { body })).outcome, 'done')
+  }))
+
+test('a group that has lost a member is not rolled back as a group', () =>
+  simulate(async site => {
+    const { run, refusal, change, content } = await setUp(site)
+    await site.stage.createVolume(site.cluster, 'wal')
+    for (const name of ['deleted', 'expired', 'whole'])
+      await run('snapshot.create', { body: { snapshots: [`db@${name}`, `wal@${name}`] } })
+    await run('snapshot.delete', { body: { snapshots: ['wal@deleted'] } })
+    await run('snapshot.set', { body: { snapshots: ['wal@expired'], keep_ms: 1_000 } })
+    await site.world.pass(hourMs)
+    change('db')
+    const changed = content('db')
+    for (const snapshots of [['db@deleted'], ['db@expired']]) {
+      const alone = await run('snapshot.rollback_group', { body: { snapshots, dry_run: true } })
+      assert.is(alone.lost_members, 1)
+      const body = { snapshots, whole_groups: true }
+      assert.match(await refusal('snapshot.rollback_group', { body }), '1 of its 2 snapshots')
+    }
+    assert.is(content('db'), changed)
+    const body = { snapshots: ['db@whole', 'wal@whole'], whole_groups: true }
+    assert.is((await run('snapshot.rollback_group', { body })).lost_members, 0)
   }))
 
 test('a lock only grows, and an edited snapshot leaves its schedule', () =>

@@ -83,8 +83,13 @@ export function cloneSnapshot(snapshot: Snapshot): Action {
 
 /** Returns the console's action for `shoal snapshot rollback`. */
 export function rollBack({ id, name, volume, created_at }: Snapshot): Action {
+  /** Whether the last preview was that of the whole group. */
+  let isGroup = false
   const roll = (client: ConsoleClient, snapshots: string[], dry_run: boolean) =>
-    client.call('snapshot.rollback_group', { ifId: id, body: { snapshots, undo: true, dry_run } })
+    client.call('snapshot.rollback_group', {
+      ifId: id,
+      body: { snapshots, whole_groups: isGroup, undo: true, dry_run },
+    })
   /** The snapshots that the last preview has shown. */
   let shown = [name]
   return {
@@ -97,11 +102,19 @@ export function rollBack({ id, name, volume, created_at }: Snapshot): Action {
       { name: 'group', label: 'Include the volumes that were captured with it', type: 'checkbox' },
     ],
     preview: async (client, form) => {
-      const { others } = await roll(client, [name], true)
-      shown = form.isSet('group') ? [name, ...others] : [name]
+      isGroup = form.isSet('group')
+      const { others, lost_members } = await roll(client, [name], true)
+      shown = isGroup ? [name, ...others] : [name]
+      if (lost_members > 0)
+        return (
+          <Callout tone="warn">
+            It was taken together with other snapshots, and not all of them still exist. The other
+            volumes are not rolled back, and may then no longer match it.
+          </Callout>
+        )
       if (others.length === 0) return null
-      if (form.isSet('group')) await roll(client, shown, true)
-      const effect = form.isSet('group')
+      if (isGroup) await roll(client, shown, true)
+      const effect = isGroup
         ? 'Those volumes are rolled back too'
         : 'Those volumes are not rolled back, and may then no longer match it'
       return (

@@ -11,7 +11,7 @@ import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
 import { findSnapshot, fullName, type OwnedSnapshot } from '../../../state/lookups.ts'
-import { findSnapshotsAt, otherMembers } from '../../../state/snapshot-choice.ts'
+import { brokenGroups, findSnapshotsAt, otherMembers } from '../../../state/snapshot-choice.ts'
 import type { RollbackSchema } from '../schemas.ts'
 import { refuseRepeated } from './guards.ts'
 import type { SnapshotView } from './snapshot-view.ts'
@@ -26,12 +26,14 @@ export interface Rollback {
   snapshots: readonly string[]
   /** Selects the newest snapshot of each volume that was taken until this time. */
   at_ms?: number | undefined
+  /** Whether a snapshot is refused if its group has lost a member. */
+  whole_groups?: boolean | undefined
   /** Whether the present content is first kept as a snapshot. */
   undo: boolean
   dry_run: boolean
 }
 
-/** What a rollback has done, or would do. All entries are names of snapshots. */
+/** What a rollback has done, or would do. All lists hold names of snapshots. */
 export type RollbackResult = Static<typeof RollbackSchema>
 
 /** The service that rolls volumes back. */
@@ -49,7 +51,7 @@ export class Rollbacks {
   /**
    * Returns volumes to the content of their snapshots, all or none. Later snapshots are kept.
    * @throws ShoalError `busy` if a volume is attached or exported; `refused` without `undo` if one is
-   *   protected; the errors of `Snapshots.create`.
+   *   protected, and with `whole_groups` if a group has lost a member; the errors of `Snapshots.create`.
    */
   async run(
     request: Rollback,
@@ -57,12 +59,13 @@ export class Rollbacks {
   ): Promise<RollbackResult> {
     const before = await this.#cluster.state()
     const snapshots = chooseSnapshots(before, request).map(fullName)
-    const check = (state: ClusterState) => checkRollback(state, snapshots, request.undo)
+    const check = (state: ClusterState) => checkRollback(state, snapshots, request)
     const targets = check(before)
     const others = otherMembers(before, targets)
       .map(fullName)
       .filter(name => name.startsWith(caller.prefix ?? ''))
-    if (request.dry_run) return { snapshots, undo_snapshots: [], others }
+    const lost_members = brokenGroups(before, targets).reduce((sum, one) => sum + one.lost, 0)
+    if (request.dry_run) return { snapshots, undo_snapshots: [], others, lost_members }
     const saved = request.undo
       ? await this.#cluster.provided(check, () => this.#saveContent(targets, caller, signal))
       : []
@@ -83,7 +86,7 @@ export class Rollbacks {
         }))
       throw thrown
     }
-    return { snapshots, undo_snapshots: saved.map(one => one.name), others }
+    return { snapshots, undo_snapshots: saved.map(one => one.name), others, lost_members }
   }
 
   async #saveContent(
@@ -116,15 +119,27 @@ function chooseSnapshots(state: ClusterState, { snapshots, at_ms }: Rollback): O
   return findSnapshotsAt(state, snapshots, at_ms)
 }
 
-function checkRollback(state: ClusterState, names: readonly string[], hasUndo: boolean) {
+function checkRollback(state: ClusterState, names: readonly string[], request: Rollback) {
   const targets = names.map(name => findSnapshot(state, name))
   refuseRepeated(targets.map(one => one.volume.name))
+  if (request.whole_groups) refuseBrokenGroups(state, targets)
   for (const { volume } of targets) {
     refuseIfAttached(state, volume)
-    if (hasUndo || !volume.protected) continue
+    if (request.undo || !volume.protected) continue
     throw new ShoalError('refused', `${volume.name} is protected, and its data would be lost`, {
       next: `keep its present content as a snapshot: shoal snapshot rollback ${names.join(' ')}`,
     })
   }
   return targets
+}
+
+function refuseBrokenGroups(state: ClusterState, targets: readonly OwnedSnapshot[]): void {
+  const [broken] = brokenGroups(state, targets)
+  if (!broken) return
+  const { member, size, lost } = broken
+  const loss = `${lost} of its ${size} snapshots ${lost === 1 ? 'is' : 'are'} gone`
+  throw new ShoalError('refused', `the group of ${fullName(member)} is incomplete: ${loss}`, {
+    why: 'a snapshot has expired, or it or its volume was deleted, so that volume cannot return to the same instant',
+    next: 'choose another group: shoal snapshot list; or omit --group, and name each snapshot that is left',
+  })
 }

@@ -7,6 +7,7 @@ import { differentError, notKept, refuseDifferent } from '../../../common/if-abs
 import {
   checkLabelChanges,
   checkLabels,
+  groupSizeLabel,
   includesLabels,
   type LabelChanges,
   type Labels,
@@ -102,6 +103,12 @@ function refuseOtherSnapshot(
     force: notKept,
     if_absent: notKept,
   })
+}
+
+/** Adds the label by which a rollback notices that a group has lost a member, if there is room for it. */
+function withGroupSize(labels: Labels, size: number): Labels {
+  const hasRoom = Object.keys(labels).length < labelsMax
+  return size > 1 && hasRoom ? { ...labels, [groupSizeLabel]: String(size) } : labels
 }
 
 /** The snapshot service. Methods throw `not_found` for an unknown volume or snapshot. */
@@ -238,10 +245,11 @@ export class Snapshots {
     alongside?: Alongside,
   ): Promise<SnapshotView[]> {
     refuseRepeated(wanted.snapshots)
-    const labels = checkLabels(wanted.labels ?? {})
+    const given = checkLabels(wanted.labels ?? {})
     const state = await this.#cluster.state()
     const targets = checkNewSnapshots(state, wanted)
     const volumes = [...new Set(targets.map(one => one.volume))]
+    const labels = withGroupSize(given, volumes.length)
     const isFrozen = wanted.freeze && volumes.some(one => one.attachments.length > 0)
     const isLabelled = isFrozen && Object.keys(labels).length < labelsMax
     const usages = await readIndexUsage(this.#cluster)
