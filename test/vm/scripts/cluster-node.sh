@@ -12,7 +12,9 @@ hang_guard=900
 show_failure() { :; }
 
 install_once() {
-  [ -z "${SHOAL_VM_PACKAGES:-}" ] || cp -an "$SHOAL_VM_PACKAGES/etc" "$SHOAL_VM_PACKAGES/var" /
+  for part in ${SHOAL_VM_PACKAGES:+etc var}; do
+    [ ! -d "$SHOAL_VM_PACKAGES/$part" ] || cp -an "$SHOAL_VM_PACKAGES/$part" /
+  done
   rm -rf /var/lib/shoal
   mkdir /var/lib/shoal
   cat >/var/lib/shoal/shoal.toml <<END
