@@ -3,6 +3,7 @@
 # shellcheck shell=sh
 . "$SHOAL_ROOT/test/vm/scripts/daemon-lib.sh"
 PATH=$SHOAL_VM_PROGRAM/bin:$SHOAL_VM_PACKAGES/usr/sbin:$SHOAL_VM_PACKAGES/sbin:$PATH
+export LD_LIBRARY_PATH="$SHOAL_VM_PACKAGES/lib/x86_64-linux-gnu:$SHOAL_VM_PACKAGES/usr/lib/x86_64-linux-gnu"
 
 show_failure() {
   cat /run/refused.log || true
