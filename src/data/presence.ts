@@ -98,6 +98,14 @@ export function absentDisks(state: ClusterState, observed: Observations): Readon
   return new Set(state.disks.filter(isAbsent).map(disk => disk.id))
 }
 
+/** Returns the disks of the unreachable peers, while there is no leader to record those peers as down. */
+export function unrecordedAbsences(state: ClusterState, observed: Observations): number[] {
+  if (state.reachable) return []
+  const isAway = ({ peer }: DiskRecord) =>
+    peer !== observed.self && observed.isPeerUnreachable(peer)
+  return state.disks.filter(isAway).map(disk => disk.id)
+}
+
 /** Returns the disks whose stores are reported not to serve I/O. */
 export function closedDisks(state: ClusterState, observed: Observations): ReadonlySet<number> {
   const closed = state.disks.filter(disk => closedStates.includes(observed.storeState(disk.id)))

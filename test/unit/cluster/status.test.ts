@@ -29,6 +29,14 @@ import { statusOf as of, type StatusFacts } from '../../helpers/fixtures/status-
 
 const status = suite('status')
 
+status('without a leader, the disks of unreachable peers count as down, and have no space', () => {
+  const presenceOf = (peer: number) => (peer === 1 ? 'up' : 'down')
+  const lose = (state: ClusterState) => Object.assign(state, { reachable: false, leader: null })
+  const { disks, capacity } = of(lose, { self: 1, presenceOf })
+  assert.equal(disks, { total: 3, in: 1, down: 2 })
+  assert.is(capacity.total, threePeers().disks[0]!.size_bytes)
+})
+
 status('a healthy cluster has no findings', () => {
   const found = of(() => undefined)
   assert.is(found.health, 'ok')

@@ -1,7 +1,12 @@
 // Defines the space of a disk as its store reports it, and the thresholds that apply to it. Every
 // threshold is a fraction of the disk's data capacity: its size without the logs and the store's
 // reserve. The other modules in this folder build on these figures.
-import { absentDisks, closedDisks, type Observations } from '../../../data/presence.ts'
+import {
+  absentDisks,
+  closedDisks,
+  type Observations,
+  unrecordedAbsences,
+} from '../../../data/presence.ts'
 import type { ClusterState } from '../../../data/state.ts'
 
 /** The space of one disk, in bytes. The sum of both fields is its data capacity. */
@@ -46,7 +51,8 @@ export function usedBytesOf(spaces: DiskSpaces): Map<number, number> {
 
 /** Returns the disks whose space does not count, because they are absent or serve no I/O. */
 export function deadDisks(state: ClusterState, observed: Observations): ReadonlySet<number> {
-  return new Set([...absentDisks(state, observed), ...closedDisks(state, observed)])
+  const absent = [...absentDisks(state, observed), ...unrecordedAbsences(state, observed)]
+  return new Set([...absent, ...closedDisks(state, observed)])
 }
 
 /** Drops the reports of dead disks, which gossip retains, and of disks that were removed. */

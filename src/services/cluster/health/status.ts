@@ -4,7 +4,7 @@
 import type { Static } from 'typebox'
 import { toShoalError } from '../../../common/errors.ts'
 import type { Finding, Health } from '../../../common/finding.ts'
-import { downDisks, type Observations } from '../../../data/presence.ts'
+import { downDisks, type Observations, unrecordedAbsences } from '../../../data/presence.ts'
 import type { DataStatus, TaskProgress, TimeReport } from '../../../data/protocol.ts'
 import { type ClusterState, headPeer, isActive, peerName } from '../../../data/state.ts'
 import { policiesReadBy } from '../../../state/lookups.ts'
@@ -102,7 +102,7 @@ export function clusterStatus(input: StatusInput, sources: HealthSources): Statu
       name: peer.name,
       state: displayState(state, peer, liveness.presenceOf(peer.id)),
     })),
-    disks: diskCounts(state),
+    disks: diskCounts(current, seen),
     capacity: capacitySummary(capacity),
     tasks: allTasks(input),
   }
@@ -147,8 +147,8 @@ export function worst(healths: Health[]): Health {
   return healths.includes('warn') ? 'warn' : 'ok'
 }
 
-function diskCounts(state: ClusterState): StatusView['disks'] {
-  const away = downDisks(state)
+function diskCounts(state: ClusterState, seen: Observations): StatusView['disks'] {
+  const away = new Set([...downDisks(state), ...unrecordedAbsences(state, seen)])
   const serving = state.disks.filter(disk => disk.state === 'in' && !away.has(disk.id))
   return { total: state.disks.length, in: serving.length, down: away.size }
 }
