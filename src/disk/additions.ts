@@ -2,11 +2,11 @@
 // blank drive. `NewDiskChecks` checks the paths, and the data process does the formatting.
 
 import type { Stats } from 'node:fs'
-import { realpath, rm, stat, truncate } from 'node:fs/promises'
+import { realpath, rm, stat, truncate, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { type ErrorCode, ShoalError, toShoalError } from '../common/errors.ts'
 import { layersOf } from '../common/os/device-stack.ts'
-import { statDisk } from '../common/os/unresponsive.ts'
+import { runBounded, statDisk } from '../common/os/unresponsive.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { availableDisks, type Observations } from '../data/presence.ts'
 import type { LocalDisk } from '../data/protocol.ts'
@@ -36,6 +36,9 @@ import { classOfPath, requireAbsolute, requireDirectory } from './path-checks.ts
  * request's data.
  */
 const definiteFailures: readonly ErrorCode[] = ['no_space', 'io', 'bad_request', 'conflict']
+
+/** The time for allocating a file. Some file systems can only do that by writing to it. */
+const allocationMs = 540_000
 
 /** What `DiskAdditions.add` would do, in the form in which the placement service previews it. */
 export type Addition =
@@ -102,6 +105,8 @@ export class DiskAdditions {
       const failed = await this.#checks.checkDivided(wanted, stores)
       return failed.length > 0 ? this.#planRebuild(failed) : this.#describeNew(wanted)
     }
+    const lost = await this.#checks.lostFileFor(wanted)
+    if (lost) return { ...(await this.#planRebuild([lost])), size: wanted.size! }
     const own = await this.#checks.closedDiskFor(wanted)
     if (own) return this.#planReopening(own, wanted)
     await this.#checks.checkUndivided(wanted)
@@ -162,7 +167,8 @@ export class DiskAdditions {
 
   /**
    * Formats a local block device or file and adds it to the cluster. At the path of a disk that does
-   * not open, it repeats the attempt with `existing`, and otherwise rebuilds the disk on a blank drive.
+   * not open, it repeats the attempt with `existing`, and otherwise rebuilds the disk on a blank drive, or
+   * in a new file if the path is missing and the request has a size.
    * With `stores`, it returns the first of the disks.
    * @throws ShoalError `bad_request` or `not_found` for an unusable path or size; `exists` if it is
    *   already a disk of this peer; `refused` if it holds data, overlaps a disk or lies on a
@@ -170,6 +176,8 @@ export class DiskAdditions {
    */
   async add(wanted: NewDisk): Promise<DiskView> {
     if ((wanted.stores ?? 1) > 1) return this.#addDivided(wanted, wanted.stores!)
+    const lost = await this.#checks.lostFileFor(wanted)
+    if (lost) return this.#rebuildInNewFile(lost, wanted.size!)
     const own = await this.#checks.closedDiskFor(wanted)
     if (own && !wanted.existing && (await this.#isBlank(own))) return this.#rebuild(own)
     // The data process would format any drive whose ends are blank.
@@ -228,6 +236,26 @@ export class DiskAdditions {
       )
     }
     return this.#init.show(added[0]!.id)
+  }
+
+  /** Creates the file of a failed disk again, with `size` bytes, and rebuilds the disk in it. */
+  async #rebuildInNewFile(own: LocalDisk, size: number): Promise<DiskView> {
+    await this.#planRebuild([own])
+    await writeFile(own.path, '', { flag: 'wx', mode: 0o600 })
+    // Unlike a new disk, a rebuilt one is not written in full, so its space must be reserved here.
+    const ending = await runBounded(
+      'fallocate',
+      ['--posix', '-l', `${size}`, own.path],
+      allocationMs,
+    )
+    if (typeof ending === 'string' || ending.status !== 0) {
+      await rm(own.path)
+      throw new ShoalError('io', `${own.path} could not be created`, {
+        why: typeof ending === 'string' ? `fallocate is ${ending}` : ending.stderr.trim(),
+        next: 'check the free space of its file system, or choose a smaller size',
+      })
+    }
+    return this.#rebuild(own)
   }
 
   /**

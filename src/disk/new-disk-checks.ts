@@ -130,6 +130,26 @@ export class NewDiskChecks {
   }
 
   /**
+   * Returns the failed local disk whose file is missing, if `wanted` asks to create that file again.
+   * @throws ShoalError as `checkNew` does, also if the request lacks the size.
+   */
+  async lostFileFor(wanted: NewDisk): Promise<LocalDisk | undefined> {
+    const { path, size, existing } = wanted
+    // A missing device must not become a file in /dev.
+    if (existing || path.startsWith('/dev/')) return undefined
+    const own = await this.closedDiskFor({ ...wanted, size: null })
+    if (!own || (await statDisk(path))) return undefined
+    refuseRemovedDisk(await this.#cluster.state(0), own)
+    if (size === null) {
+      throw new ShoalError('not_found', `${path} of disk ${own.disk_id} does not exist`, {
+        next: 'mount its file system or insert the drive; to create an empty file instead, add --size',
+      })
+    }
+    await this.checkNew(path, size)
+    return own
+  }
+
+  /**
    * Checks a request to add a whole device or file as one disk. Returns what is at the path, or
    * undefined if a file is to be created there.
    */
