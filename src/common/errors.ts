@@ -4,6 +4,7 @@
 
 import { type ExitCode, exitCode } from './exit-code.ts'
 import { printable } from './text/printable.ts'
+import { withPlainTlsErrors } from './text/tls-errors.ts'
 
 interface Kind {
   exit: ExitCode
@@ -91,10 +92,10 @@ export class ShoalError extends Error {
   readonly data: Record<string, unknown> | null
 
   constructor(code: ErrorCode, message: string, parts: ErrorParts = {}) {
-    super(abridge(message))
+    super(withPlainTlsErrors(abridge(message)))
     this.name = 'ShoalError'
     this.code = code
-    this.why = parts.why ? abridge(parts.why) : (parts.why ?? null)
+    this.why = parts.why ? withPlainTlsErrors(abridge(parts.why)) : (parts.why ?? null)
     this.next = parts.next ? cutMiddle(parts.next, textLengthMax) : (parts.next ?? null)
     this.data = parts.data ?? null
   }

@@ -3,6 +3,7 @@
 import { hostname } from 'node:os'
 import { ShoalError } from '../../../common/errors.ts'
 import { sendRequest } from '../../../common/os/http-request.ts'
+import { withPlainTlsErrors } from '../../../common/text/tls-errors.ts'
 import type { AlertChannel } from '../../../data/state.ts'
 import type { AlertMessage } from './message.ts'
 import { webhookFormatOf, webhookFormats, webhookRequest } from './webhook-formats.ts'
@@ -222,7 +223,8 @@ function describeFailure(error: SendError, url: URL): string {
   if (url.protocol === 'smtps:' && error.message.includes('wrong version number'))
     return 'this port does not use implicit TLS; use smtp:// instead of smtps://'
   const cause = (error.cause ?? error) as typeof error
-  let text = 'response' in cause ? 'the reply of the server is not valid' : cause.message
+  let text =
+    'response' in cause ? 'the reply of the server is not valid' : withPlainTlsErrors(cause.message)
   for (const secret of [url.password, loginOf(url)?.pass, url.pathname.slice(1), url.search])
     if (secret) text = text.replaceAll(secret, '[removed]')
   // The error of a proxy quotes its URL, which may have a password too.
