@@ -74,7 +74,18 @@ const waitMs = 300
 const batchLength = 64
 /** The pause after measuring all volumes, as a multiple of the time that this took. */
 const passPauseFactor = 20
-const statesWorstFirst = ['blocked', 'empty', 'degraded', 'ok']
+/** The place of each state in a sorted list, worst first. Its type makes a new state get one. */
+const stateRanks: Record<VolumeView['state'], number> = {
+  blocked: 0,
+  empty: 1,
+  incomplete: 2,
+  degraded: 3,
+  unknown: 4,
+  ok: 5,
+  deleted: 6,
+  deleting: 7,
+  retained: 8,
+}
 const collator = new Intl.Collator('en', { numeric: true })
 
 /** The service that searches, sorts and pages the volumes for the web console. */
@@ -230,6 +241,6 @@ function inOrder(
 
 /** Returns the number by which a row is sorted. An unknown value sorts below zero. */
 function keyOf(row: VolumeRow, sort: Exclude<SearchQuery['sort'], 'name'>): number {
-  if (sort === 'state') return statesWorstFirst.indexOf(row.state) >>> 0
+  if (sort === 'state') return stateRanks[row.state]
   return (sort === 'deleted' ? row.deleted_ms : row[sort]) ?? -1
 }

@@ -16,6 +16,7 @@ test('a search counts all matches, and returns one sorted page of them', async (
     const labels = { team: id % 2 === 0 ? 'even' : 'odd' }
     state.volumes.push({ ...makeVolume(id, `vm${id}`), size_bytes: 4096 * id, labels })
   }
+  state.volumes[6]!.labels['shoal.import'] = 'vm7'
   const { api, close } = await startApi(data => Object.assign(data, { state, selfId: 1 }))
   const search = async (query: object) => {
     const { matches, volumes } = await api.call('volume.search', { query: { limit: 2, ...query } })
@@ -25,6 +26,7 @@ test('a search counts all matches, and returns one sorted page of them', async (
     assert.equal(await search({ offset: 8 }), [200, 'vm9', 'vm10'])
     assert.equal(await search({ sort: 'size', descending: true }), [200, 'vm200', 'vm199'])
     assert.equal(await search({ match: 'VM19 team=even' }), [5, 'vm190', 'vm192'])
+    assert.equal(await search({ sort: 'state' }), [200, 'vm7', 'vm1'])
     assert.equal(await search({ deleted: true }), [0])
   } finally {
     await close()
