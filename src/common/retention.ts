@@ -80,6 +80,23 @@ export function formatTier({ period_ms, count }: Tier): string {
   return `${count} x ${period_ms === monthMs ? '1mo' : formatInterval(period_ms)}`
 }
 
+/** Reverses `parseRetention`, so that a form can show a retention as it is typed. */
+export function formatRetention(keep: readonly Tier[]): string {
+  const textOf = ({ period_ms, count }: Tier): string => {
+    const unit = ['mo', 'w', 'd', 'h', 'm'].find(one => period_ms % unitMs(one) === 0) ?? 's'
+    return `${Math.ceil((period_ms * count) / unitMs(unit))}${unit}`
+  }
+  return keep.map(textOf).join()
+}
+
+/** Returns the tiers that cover the same times for a schedule with the interval `everyMs`. */
+export function withInterval(keep: readonly Tier[], everyMs: number): Tier[] {
+  return keep.map((tier, index) => {
+    const period_ms = index === 0 ? everyMs : Math.max(everyMs, tier.period_ms)
+    return { period_ms, count: Math.ceil(spanMsOf([tier]) / period_ms) }
+  })
+}
+
 /** Returns the retention of a volume's own backup schedule as tiers, of which the first keeps everything. */
 export function tiersOf(rules: {
   every_ms: number

@@ -5,21 +5,9 @@ import { createReadStream } from 'node:fs'
 import { open, stat } from 'node:fs/promises'
 import { extname, resolve } from 'node:path'
 import { ShoalError } from '../common/errors.ts'
+import { imageFormats } from '../common/image-formats.ts'
 import { readStreamBytes } from '../common/os/bounded-input.ts'
 import { nodeName, run } from './programs.ts'
-
-/** The formats that can be imported, by QEMU's names. `vpc` is VHD. */
-export const imageFormats = [
-  'raw',
-  'qcow2',
-  'vmdk',
-  'vhdx',
-  'vpc',
-  'vdi',
-  'qcow',
-  'qed',
-  'parallels',
-] as const
 
 /** The size of a sector. The size of every disk is a multiple of it. */
 export const sectorBytes = 512

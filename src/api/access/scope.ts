@@ -145,6 +145,7 @@ const projectSubjects: Partial<Record<EndpointName | typeof eventStreamOperation
   'transfer.send': inBody,
   'transfer.receive': inBody,
   'transfer.import': inBody,
+  'import.check': inBody,
   'import.upload': inQuery,
   'transfer.hold': none,
   'transfer.end': none,

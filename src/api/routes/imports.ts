@@ -3,8 +3,8 @@
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { imageFormats } from '../../common/image-formats.ts'
 import { Secret } from '../../common/schemas.ts'
-import { imageFormats } from '../../images/layers.ts'
 import { define } from '../route.ts'
 import { Default, Encrypt, Name, OrNull } from './schemas.ts'
 import { StartedTaskSchema } from './tasks.ts'
@@ -73,6 +73,20 @@ export const importRoutes = {
       if (body.temp_dir !== undefined && caller.token !== null)
         throw new ShoalError('denied', 'choosing temp_dir is not allowed with a token')
       return services.imports.download({ ...body, ...optionsOf(body) }, caller)
+    },
+  ),
+  'import.check': define(
+    {
+      endpoint: 'POST /v1/imports/check',
+      role: 'operator',
+      isReadOnly: true,
+      summary: 'Check the request of an upload; a browser sees a refusal only after the whole file',
+      body: Type.Object({ ...importFields, policy: Type.Optional(Name) }),
+    },
+    async ({ services, caller, body }) => {
+      const settings = { policy: body.policy ?? null, block_size: defaults.blockSize }
+      await services.imports.checkUpload({ ...body, ...optionsOf(body), ...settings }, caller)
+      return null
     },
   ),
   'import.upload': define(

@@ -14,6 +14,7 @@ import {
   Name,
   Nullable,
   OrNull,
+  ReleaseInterval,
   Secret,
   Strict,
 } from './schemas.ts'
@@ -192,6 +193,7 @@ export const mirrorRoutes = {
       ...change,
       body: Type.Object({
         every_ms: Type.Optional(Interval('the interval between two recovery points')),
+        release: ReleaseInterval,
         limit: Type.Optional(Type.Union([Type.Literal(0), Rate], { description: '0 removes it' })),
         auto_yield: Type.Optional(AutoYield),
         decrypt: Type.Optional(
@@ -211,7 +213,12 @@ export const mirrorRoutes = {
         ),
       }),
     },
-    ({ services, params, body }) => services.sites.mirrors.set(params.name, body),
+    async ({ services: { sites }, params, body: { release, ...changes } }) => {
+      const mirror = await sites.mirrors.set(params.name, changes)
+      const giver = { schedule: mirror.name, target: `cluster ${mirror.partner}` }
+      if (release) await sites.obligations.releaseIntervals(giver, mirror.volumes)
+      return mirror
+    },
   ),
   'mirror.sync': define(
     {

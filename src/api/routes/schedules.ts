@@ -5,13 +5,19 @@ import { CoverageSchema, ReleaseSchema } from '../../services/protection/schedul
 import { isInScope } from '../access/scope.ts'
 import { define } from '../route.ts'
 import { Interval, Rate } from './mirrors.ts'
-import { Default, Flag, Model, Name, Nullable, OrNull, Strict } from './schemas.ts'
+import { Default, Flag, Model, Name, Nullable, OrNull, ReleaseInterval, Strict } from './schemas.ts'
 
 const Count = Type.Integer({ minimum: 1, maximum: 100_000 })
 const Tier = Strict(
   { period_ms: Interval('the length of a period'), count: Count },
   'RetentionTier',
 )
+
+const TimeOfDay = Type.String({
+  maxLength: 16,
+  description: 'the local time at which an interval begins, such as 02:30 or sun 02:30',
+})
+const TimeZone = Type.String({ maxLength: 64, description: 'such as Europe/Berlin' })
 
 const scheduleFields = {
   name: Name,
@@ -39,13 +45,8 @@ const scheduleFields = {
     }),
   ),
   every_ms: Interval('the interval, in whole seconds'),
-  at: OrNull(
-    Type.String({
-      maxLength: 16,
-      description: 'the local time at which an interval begins, such as 02:30 or sun 02:30',
-    }),
-  ),
-  time_zone: Default(Type.String({ maxLength: 64, description: 'such as Europe/Berlin' }), 'UTC'),
+  at: OrNull(TimeOfDay),
+  time_zone: Default(TimeZone, 'UTC'),
   keep: Default(
     Type.Array(Tier, {
       maxItems: 8,
@@ -86,6 +87,8 @@ const shortens = Type.Array(Type.String(), {
   description: 'the volumes whose existing snapshots or backups are deleted earlier than before',
 })
 
+const ChangedSchedule = Model('Schedule', { ...viewFields, changed: Type.Boolean(), shortens })
+
 /** The `named_schedule.*` routes. */
 export const scheduleRoutes = {
   'named_schedule.list': define(
@@ -110,12 +113,39 @@ export const scheduleRoutes = {
       endpoint: 'POST /v1/named-schedules',
       summary: 'Add or replace a schedule of snapshots, backups or resets',
       body: Type.Object({ ...scheduleFields, dry_run: Flag('only check, and list the volumes') }),
-      reply: Model('Schedule', { ...viewFields, changed: Type.Boolean(), shortens }),
+      reply: ChangedSchedule,
     },
     ({ services, body: { dry_run, reset, ...schedule } }) => {
       if (reset) return services.resetSchedules.set(schedule, dry_run)
       const request = services.sites.schedules.set(schedule, dry_run)
       return dry_run ? request : services.sites.obligations.recordAfter(request)
+    },
+  ),
+  'named_schedule.change': define(
+    {
+      endpoint: 'POST /v1/named-schedules/:name',
+      summary:
+        'Change only the given settings of a named schedule, or of the backups TARGET/VOLUME',
+      params: Type.Object({ name: Name }),
+      body: Type.Object({
+        every_ms: Type.Optional(scheduleFields.every_ms),
+        at: Type.Optional(Nullable(TimeOfDay)),
+        time_zone: Type.Optional(TimeZone),
+        keep: Type.Optional(Type.Array(Tier, { minItems: 1, maxItems: 8 })),
+        release: ReleaseInterval,
+        dry_run: Type.Optional(Type.Boolean()),
+      }),
+      reply: ChangedSchedule,
+    },
+    async ({ services, params: { name }, body: { dry_run = false, release, ...changes } }) => {
+      const { resetSchedules, sites } = services
+      if (await resetSchedules.has(name)) return resetSchedules.change(name, changes, dry_run)
+      const request = sites.schedules.change(name, changes, dry_run)
+      if (dry_run) return request
+      const view = await sites.obligations.recordAfter(request)
+      const giver = { schedule: view.kind === 'own' ? null : name, target: view.target }
+      if (release) await sites.obligations.releaseIntervals(giver, view.volumes)
+      return view
     },
   ),
   'named_schedule.remove': define(

@@ -37,6 +37,13 @@ export const ClassRule = Type.String({
 
 const Label = Type.String({ pattern: '^[a-z0-9][a-z0-9._-]{0,62}$' })
 
+/** The field with which a request that lengthens an interval also gives up the shorter one. */
+export const ReleaseInterval = Type.Optional(
+  Type.Boolean({
+    description: 'accept a longer interval; without it, the status warns of the loss',
+  }),
+)
+
 /** The query of a route that removes a mirror, or a schedule of one volume. */
 export const keepOwedFields = {
   keep_owed: Type.Optional(

@@ -12,6 +12,7 @@ import { readSecret } from '../../cli/secret.ts'
 import { type ByteRange, parseBase } from '../../cli/transfer.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { differentError, refuseDifferent } from '../../common/if-absent.ts'
+import { imageFormats } from '../../common/image-formats.ts'
 import {
   checksumLabel,
   imageOrigin,
@@ -22,7 +23,6 @@ import {
 } from '../../common/labels.ts'
 import { formatSize, parseSize } from '../../common/units.ts'
 import { type Image, inspectImage } from '../../images/image.ts'
-import { imageFormats } from '../../images/layers.ts'
 import { importWarnings, sectorWarning } from '../../images/partition-table.ts'
 import { isUrl, parseChecksum, Staging } from '../../images/staging.ts'
 

@@ -17,6 +17,7 @@ import {
   type NewSchedule,
   refuseAnotherSchedule,
   type ScheduleChange,
+  type ScheduleEdit,
 } from '../protection/schedules/named-schedules.ts'
 
 /** The fields that only a schedule of snapshots or backups has, with the values of any other. */
@@ -71,6 +72,36 @@ export class ResetSchedules {
       }
     })
   }
+
+  /** Returns whether `name` is a schedule of resets. */
+  async has(name: string): Promise<boolean> {
+    return resetSchedules.get(await this.#cluster.state(0), name) !== undefined
+  }
+
+  /**
+   * Changes only the given parts of a schedule's timing. Its next run is at the start of the next interval.
+   * @throws ShoalError `not_found`; `usage`.
+   */
+  async change(
+    name: string,
+    { keep, ...timing }: ScheduleEdit,
+    isDryRun: boolean,
+  ): Promise<ResetScheduleView & ScheduleChange> {
+    if (keep !== undefined) throw noCopiesError()
+    return this.#cluster.change(async state => {
+      const old = resetSchedules.get(state, name)
+      if (!old) throw new ShoalError('not_found', `schedule ${name} does not exist`)
+      const wanted = { ...old, ...timing }
+      checkTiming(wanted)
+      const changed = !isDeepStrictEqual(old, wanted)
+      const nowMs = await this.#cluster.nowMs()
+      const schedule = { ...wanted, period: periodAt(wanted, nowMs) }
+      return {
+        writes: changed && !isDryRun ? resetSchedules.write(state, name, schedule) : [],
+        reply: after => ({ ...viewOf(after.state, schedule, nowMs), changed, shortens: [] }),
+      }
+    })
+  }
 }
 
 function checkFields(wanted: NewSchedule): void {
@@ -78,9 +109,13 @@ function checkFields(wanted: NewSchedule): void {
   checkTiming(wanted)
   const fields = Object.entries(withoutCopies) as [keyof NewSchedule, unknown][]
   if (wanted.all_projects || fields.some(([key, value]) => !isDeepStrictEqual(wanted[key], value)))
-    throw new ShoalError('usage', 'a schedule of resets takes no snapshots or backups', {
-      next: 'omit --keep, --to and their options; add another schedule for the source',
-    })
+    throw noCopiesError()
+}
+
+function noCopiesError(): ShoalError {
+  return new ShoalError('usage', 'a schedule of resets takes no snapshots or backups', {
+    next: 'omit --keep, --to and their options; add another schedule for the source',
+  })
 }
 
 function recordOf(state: ClusterState, wanted: NewSchedule, nowMs: number): ResetSchedule {

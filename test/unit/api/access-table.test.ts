@@ -99,6 +99,7 @@ const named: Record<string, (v: string) => { query?: string; body?: object; path
     ...['hosts', 'read_only_hosts', 'remove_hosts'].map(key => ({ body: { [key]: [v] } })),
   ],
   'transfer.send': volume => [{ body: { volume, to: 's' } }],
+  'import.check': volume => [{ body: { volume } }],
   'import.upload': v => [{ query: `volume=${v}` }],
   'transfer.import': volume => [{ body: { volume } }],
   'transfer.receive': volume => [{ body: { volume, to: 's', size: 4096 } }],

@@ -3,6 +3,7 @@
 
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import type { Body } from '../../../src/api/contract.ts'
 import { parseRetention } from '../../../src/common/retention.ts'
 import { withDocument } from '../../../src/data/documents.ts'
 import { retentionOf } from '../../../src/services/protection/backups/history/expiry.ts'
@@ -12,7 +13,7 @@ import { planHousekeeping } from '../../../src/services/volume/snapshots/houseke
 import { lockInForceMs, obligations } from '../../../src/state/schedules/obligations.ts'
 import { continueRetention } from '../../../src/state/schedules/promoted-points.ts'
 import { before } from '../../helpers/before.ts'
-import { type ApiFixture, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const test = suite('obligations')
@@ -306,6 +307,44 @@ for (const [name, lose] of Object.entries(mirrorLosses)) {
     assert.equal(codes(), [])
   })
 }
+
+test('a longer interval that its request accepts is no loss, and accepts no other', async () => {
+  await createMirror('primary')
+  const body = { every_ms: 2 * dayMs, release: true }
+  await fixture.api.call('mirror.set', { params, body })
+  assert.equal(codes(), [])
+  await schedule('30d')
+  await fixture.api.call('named_schedule.change', { params: { name: 's' }, body })
+  assert.equal([codes(), keptDays()], [[], 30])
+  await label('db', null)
+  await fixture.api.call('mirror.set', { params, body: { ...body, every_ms: 3 * dayMs } })
+  assert.equal(
+    (await release('db')).map(one => one.copies),
+    ['backups to t every 2d'],
+  )
+})
+
+test('a change of a schedule keeps the settings that it does not name', async () => {
+  const change = (name: string, body: Body<'named_schedule.change'>) =>
+    fixture.api.call('named_schedule.change', { params: { name }, body })
+  await schedule('7d,4w', { at: '02:30', limit: 2 ** 20 })
+  const own = { volume: 'db', target: 't', every_ms: dayMs, full_every_ms: null, keep_min: 5 }
+  const keep = parseRetention('7d,4w', dayMs)
+  await fixture.api.call('backup.schedule', { body: { ...own, keep, limit: 2 ** 20 } })
+  for (const name of ['s', 't/db']) {
+    const before = await change(name, {})
+    assert.is(before.changed, false)
+    await change(name, { every_ms: hourMs, dry_run: true })
+    await change(name, { keep: parseRetention('14d,8w', dayMs) })
+    const after = await change(name, { every_ms: 12 * hourMs })
+    const changed = { every_ms: 12 * hourMs, keep: parseRetention('14d,8w', 12 * hourMs) }
+    assert.is(after.changed, true)
+    assert.equal(after, { ...before, ...changed, next_at: after.next_at })
+  }
+  assert.match((await failure(change('t/db', { at: '03:00' }), 'usage')).message, 'only a named')
+  await failure(change('s', { every_ms: 7 * dayMs }), 'usage')
+  await failure(change('other/db', {}), 'not_found')
+})
 
 test("a mirror without a first point is late, and an admin's deletion is a confirmation", async () => {
   await createMirror('primary')

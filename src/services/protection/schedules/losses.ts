@@ -15,10 +15,13 @@ import { surplusSnapshots } from './plan.ts'
 
 /**
  * Returns the names of the volumes whose snapshots or backups would be deleted earlier if `next`
- * replaced the schedule of its name.
+ * replaced the schedule `old`, which by default is the named one of its name.
  */
-export function shortenedVolumes(state: ClusterState, next: NamedSchedule): string[] {
-  const old = namedSchedules(state).find(one => one.name === next.name)
+export function shortenedVolumes(
+  state: ClusterState,
+  next: NamedSchedule,
+  old = namedSchedules(state).find(one => one.name === next.name),
+): string[] {
   if (next.target === null) return losingSnapshots(state, old, next).map(one => one.name)
   return old?.target === next.target ? losingBackups(state, old, next).map(one => one.name) : []
 }

@@ -5,8 +5,10 @@ import type { Static } from 'typebox'
 import { checkTiming, nextPeriodMs, type Timing, timingInUtc } from '../../../common/calendar.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
+import { withInterval } from '../../../common/retention.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type ClusterState, isActive } from '../../../data/state.ts'
+import type { Decision } from '../../../data/transaction.ts'
 import { findProject } from '../../../state/documents/projects.ts'
 import { findVolume } from '../../../state/lookups.ts'
 import { coverageOf, coverageStates } from '../../../state/schedules/coverage.ts'
@@ -56,6 +58,9 @@ export interface NamedScheduleView extends NewSchedule {
   next_at: string | null
 }
 
+/** The settings of a schedule that can be changed one by one. */
+export type ScheduleEdit = Partial<Pick<NewSchedule, 'every_ms' | 'at' | 'time_zone' | 'keep'>>
+
 /** The effect of a change of a schedule. */
 export interface ScheduleChange {
   changed: boolean
@@ -90,15 +95,44 @@ export class NamedSchedules {
     return this.#cluster.change(async state => {
       const old = namedSchedules(state).find(one => one.name === wanted.name)
       const schedule = normalized(withProject(withIds(state, wanted), old))
-      const changed = JSON.stringify(old && normalized(old)) !== JSON.stringify(schedule)
-      if (changed) checkSchedule(state, schedule)
-      const shortens = changed ? shortenedVolumes(state, schedule) : []
-      const nowMs = await this.#cluster.nowMs()
-      return {
-        writes: changed && !isDryRun ? scheduleWrites(state, schedule) : [],
-        reply: after => ({ ...viewOf(after.state, schedule, nowMs), changed, shortens }),
-      }
+      return this.#replace(state, { old, schedule }, isDryRun)
     })
+  }
+
+  /**
+   * Changes only the given settings of a named schedule, or of the backups `TARGET/VOLUME`. A retention
+   * keeps covering its times when the interval changes. Idempotent.
+   * @throws ShoalError `not_found`, and as `set` does.
+   */
+  async change(
+    name: string,
+    changes: ScheduleEdit,
+    isDryRun: boolean,
+  ): Promise<NamedScheduleView & ScheduleChange> {
+    return this.#cluster.change(async state => {
+      const old = findSchedule(state, name)
+      const merged = { ...old, ...changes }
+      const isRetimed = changes.keep !== undefined || merged.every_ms !== old.every_ms
+      const keep = isRetimed ? withInterval(merged.keep, merged.every_ms) : old.keep
+      return this.#replace(state, { old, schedule: normalized({ ...merged, keep }) }, isDryRun)
+    })
+  }
+
+  async #replace(
+    state: ClusterState,
+    { old, schedule }: { old: NamedSchedule | undefined; schedule: NamedSchedule },
+    isDryRun: boolean,
+  ): Promise<Decision<NamedScheduleView & ScheduleChange>> {
+    const isOwn = schedule.owner !== undefined
+    const changed = JSON.stringify(old && normalized(old)) !== JSON.stringify(schedule)
+    if (changed) (isOwn ? checkOwnBackups : checkSchedule)(state, schedule)
+    const shortens = changed ? shortenedVolumes(state, schedule, old) : []
+    const nowMs = await this.#cluster.nowMs()
+    const view = isOwn ? ownViewOf : viewOf
+    return {
+      writes: changed && !isDryRun ? scheduleWrites(state, schedule) : [],
+      reply: after => ({ ...view(after.state, schedule, nowMs), changed, shortens }),
+    }
   }
 
   /** Removes a schedule if it exists, and keeps its snapshots and backups. */
@@ -149,14 +183,37 @@ function nextAt(timing: Timing, nowMs: number): string {
 }
 
 function ownViews(state: ClusterState, nowMs: number): NamedScheduleView[] {
-  return state.volumes.filter(isActive).flatMap(volume =>
-    ownSchedules(state, volume.id).map((schedule): NamedScheduleView => {
-      const { owner: _, volume_ids: __, ...fields } = schedule
-      const names = { name: titleOf(state, schedule), only: [volume.name], volumes: [volume.name] }
-      const next_at = nextAt(fields, nowMs)
-      return { ...fields, kind: 'own', ...names, next_at }
-    }),
-  )
+  const all = state.volumes.filter(isActive).flatMap(volume => ownSchedules(state, volume.id))
+  return all.map(schedule => ownViewOf(state, schedule, nowMs))
+}
+
+function ownViewOf(state: ClusterState, schedule: NamedSchedule, nowMs: number): NamedScheduleView {
+  const { owner, volume_ids: _, ...fields } = schedule
+  const volumes = [volumeById(state, owner!).name]
+  const names = { name: titleOf(state, schedule), only: volumes, volumes }
+  return { ...fields, kind: 'own', ...names, next_at: nextAt(fields, nowMs) }
+}
+
+/** Returns a named schedule, or the own backup schedule `TARGET/VOLUME`. @throws ShoalError `not_found`. */
+function findSchedule(state: ClusterState, name: string): NamedSchedule {
+  const [first, volume] = name.split('/')
+  const found =
+    volume === undefined
+      ? namedSchedules(state).find(one => one.name === name)
+      : ownSchedules(state, findVolume(state, volume).id).find(one => one.target === first)
+  if (found) return found
+  throw new ShoalError('not_found', `schedule ${name} does not exist`, {
+    next: 'list the schedules: shoal schedule list',
+  })
+}
+
+function checkOwnBackups(state: ClusterState, schedule: NamedSchedule): void {
+  if (schedule.at !== null || schedule.time_zone !== 'UTC')
+    throw new ShoalError('usage', 'only a named schedule has a time of day or a time zone', {
+      next: 'add a named schedule, and remove this one',
+    })
+  checkTiming(schedule)
+  refuseUnfit(findTarget(state, schedule.target!), schedule.every_ms)
 }
 
 /**

@@ -133,6 +133,19 @@ export class Obligations {
   }
 
   /**
+   * Stops expecting the shorter intervals that a schedule or a mirror had before a change. Whatever else its
+   * volumes are owed stays.
+   */
+  async releaseIntervals(
+    giver: Pick<Term, 'schedule' | 'target'>,
+    volumes: string[],
+  ): Promise<void> {
+    const isSelected = ({ state, schedule, target }: Term) =>
+      state === 'lost' && schedule === giver.schedule && target === giver.target
+    if (volumes.length > 0) await this.release({ volumes, isSelected })
+  }
+
+  /**
    * Returns the cluster time by which to judge the deadlines in `state`. If the time was corrected
    * since `state`, that is the state's own time, because the present one would not fit its
    * deadlines.

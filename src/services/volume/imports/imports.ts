@@ -30,6 +30,9 @@ export interface NewImport extends ImportSettings {
   allow_unencrypted_files: boolean
 }
 
+/** What a request states about an upload. `file_name` is a hint at the format of the image. */
+type NewUpload = NewImport & { file_name?: string | undefined }
+
 /** What a request states about a download. */
 export interface Download {
   url: string
@@ -80,16 +83,38 @@ export class Imports {
 
   /**
    * Stores an uploaded image on this peer, and starts to import it. The request is checked before any of the
-   * image is read. `file_name` is a hint at its format.
+   * image is read.
    * @throws ShoalError as `download` and `storeUpload` do.
    */
   async upload(
-    { file_name = 'image', ...wanted }: NewImport & { file_name?: string | undefined },
+    request: NewUpload,
     image: AsyncIterable<Buffer>,
     caller: Caller,
   ): Promise<StartedImport> {
-    const { cluster, workspaces } = this.#context
-    const state = await cluster.state()
+    const { workspaces } = this.#context
+    const { state, task } = await this.#planUpload(request, caller)
+    // Nothing may be awaited between this check and the note of the upload.
+    this.#refuseTooMany(state, caller, this.#uploads)
+    const { id, data } = task
+    this.#uploads.push(caller.prefix)
+    const receive = async () => {
+      const { files, user } = await workspaces.open(id, data)
+      await storeUpload(image, { path: join(files, data.source), user, bytesMax: data.bytes_max })
+      return this.#start(task, caller)
+    }
+    return workspaces
+      .prepare(id, receive)
+      .finally(() => this.#uploads.splice(this.#uploads.indexOf(caller.prefix), 1))
+  }
+
+  /** Checks the request of an upload, and changes nothing. @throws ShoalError as `download` does. */
+  async checkUpload(request: NewUpload, caller: Caller): Promise<void> {
+    const { state } = await this.#planUpload(request, caller)
+    this.#refuseTooMany(state, caller, this.#uploads)
+  }
+
+  async #planUpload({ file_name = 'image', ...wanted }: NewUpload, caller: Caller) {
+    const state = await this.#context.cluster.state()
     const project = caller.prefix === null ? undefined : projectLookup(state)(caller.prefix)
     const source = `upload-${basename(file_name)
       .replace(/[^\w.-]/g, '_')
@@ -98,17 +123,7 @@ export class Imports {
     const data = { ...dataOf(wanted), source, bytes_max, has_secrets: false, is_upload: true }
     const task = await this.#plan(state, data, caller)
     this.#decide(state, task, caller)
-    this.#refuseTooMany(state, caller, this.#uploads)
-    const { id } = task
-    this.#uploads.push(caller.prefix)
-    const receive = async () => {
-      const { files, user } = await workspaces.open(id, data)
-      await storeUpload(image, { path: join(files, source), user, bytesMax: bytes_max })
-      return this.#start(task, caller)
-    }
-    return workspaces
-      .prepare(id, receive)
-      .finally(() => this.#uploads.splice(this.#uploads.indexOf(caller.prefix), 1))
+    return { state, task }
   }
 
   /** Returns the task of a request. `state` is that at its arrival. */
