@@ -5,8 +5,7 @@ import { Empty } from './components/ui.tsx'
 import { SessionContext } from './data/hooks.ts'
 import { useRoute } from './data/route.ts'
 import { Session } from './data/session.ts'
-import { type Page, pages } from './pages/index.ts'
-import { OwnProjectPage, OwnVolumePage } from './pages/projects.tsx'
+import { customerPages, type Page, pages } from './pages/index.ts'
 import { SignInPage } from './pages/sign-in.tsx'
 import { ScopedShell, Shell } from './shell.tsx'
 
@@ -25,26 +24,15 @@ export function App() {
   if (!session) return <SignInPage signIn={signIn} endReason={endReason} />
   // Names never need escaping.
   const [first, name] = path.split('/')
-  if (session.isScoped) {
-    return (
-      <SessionContext.Provider value={session}>
-        <ScopedShell>
-          {first === 'volumes' && name ? (
-            <OwnVolumePage key={name} name={name} />
-          ) : (
-            <OwnProjectPage />
-          )}
-        </ScopedShell>
-      </SessionContext.Provider>
-    )
-  }
-  const allowed = pages.filter(page => session.may(page.role ?? 'viewer'))
-  const current = allowed.find(page => page.path === first)
+  const all = session.isScoped ? customerPages : pages
+  const allowed = all.filter(page => session.may(page.role ?? 'viewer'))
+  const current = first === '' ? allowed[0] : allowed.find(page => page.path === first)
+  const Frame = session.isScoped ? ScopedShell : Shell
   return (
     <SessionContext.Provider value={session}>
-      <Shell pages={allowed} current={current} path={path}>
+      <Frame pages={allowed} current={current} path={path}>
         <Content key={path} page={current} name={name} />
-      </Shell>
+      </Frame>
     </SessionContext.Provider>
   )
 }

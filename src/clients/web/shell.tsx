@@ -5,6 +5,7 @@ import { useEffect, useRef, useState } from 'preact/hooks'
 import { ActionDialog } from './actions/dialog.tsx'
 import { Icon } from './components/icon.tsx'
 import { Callout, ErrorNote, Pending } from './components/ui.tsx'
+import { ChoicesContext, choicesOf, useOwnChoices } from './data/choices.ts'
 import { StatusContext, useQuery, useSession } from './data/hooks.ts'
 import { toggleTheme } from './data/theme.ts'
 import logo from './logo.svg'
@@ -65,12 +66,14 @@ export function Shell({ pages, current, path, children }: ShellProps) {
       <main ref={main} tabIndex={-1}>
         {status ? (
           <StatusContext.Provider value={status}>
-            <ErrorNote error={error}>
-              <p>What is shown below is out of date. The console keeps retrying.</p>
-            </ErrorNote>
-            {!error && <OutdatedNote />}
-            <div class={error || outdated.size > 0 ? 'page stale' : 'page'}>{children}</div>
-            {action && <ActionDialog key={action} action={action} />}
+            <ChoicesContext.Provider value={choicesOf(status)}>
+              <ErrorNote error={error}>
+                <p>What is shown below is out of date. The console keeps retrying.</p>
+              </ErrorNote>
+              {!error && <OutdatedNote />}
+              <div class={error || outdated.size > 0 ? 'page stale' : 'page'}>{children}</div>
+              {action && <ActionDialog key={action} action={action} />}
+            </ChoicesContext.Provider>
           </StatusContext.Provider>
         ) : (
           <Pending query={query} />
@@ -88,19 +91,37 @@ function OutdatedNote() {
   )
 }
 
-/** The frame for a token that is limited to some volumes, and so has only one page. */
-export function ScopedShell({ children }: Pick<ShellProps, 'children'>) {
-  const { notice, action } = useSession()
+/** The frame for a token that is limited to some volumes, and cannot read the cluster's status. */
+export function ScopedShell({ pages, current, path, children }: ShellProps) {
+  const { notice, action, user } = useSession()
+  const main = useKeyboardNavigation(path)
+  const query = useOwnChoices()
+  const choices = query.data
   return (
     <div class="shell">
       <aside>
         <Brand />
+        <a class="cluster" href="#/">
+          <strong>{choices?.project?.name ?? `${user.prefix}*`}</strong>
+        </a>
+        <Navigation pages={pages} current={current} />
         <Account />
       </aside>
-      <main>
-        <OutdatedNote />
-        <div class="page">{children}</div>
-        {action && <ActionDialog key={action} action={action} />}
+      <main ref={main} tabIndex={-1}>
+        {!choices && <Pending query={query} />}
+        {choices?.project?.suspended && (
+          <Callout tone="error">
+            Project {choices.project.name} is suspended, so its volumes cannot be used. Their data
+            stays. Ask an administrator to resume it.
+          </Callout>
+        )}
+        {choices && !choices.project?.suspended && (
+          <ChoicesContext.Provider value={choices}>
+            <OutdatedNote />
+            <div class="page">{children}</div>
+            {action && <ActionDialog key={action} action={action} />}
+          </ChoicesContext.Provider>
+        )}
       </main>
       <output class="notice">{notice}</output>
     </div>

@@ -75,7 +75,7 @@ test('a schedule takes a time of day', async () => {
   const added = await site.api.call('named_schedule.show', { params: { name: 'db-1d' } })
   assert.equal([added.at, added.volumes], ['02:30', ['db']])
   await tab.see('at 02:30')
-  await tab.act('Remove schedule 1d')
+  await tab.act('Remove schedule db-1d')
   assert.equal(await site.api.call('named_schedule.list'), [])
 })
 

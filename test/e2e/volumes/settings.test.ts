@@ -95,7 +95,8 @@ function submit(action: Action, values: Values): Promise<unknown> {
     name,
     values[name] === true ? checked : String(values[name] ?? initial),
   ])
-  return action.run(site.api as never, new Form(Object.fromEntries(inputs)))
+  const work = { signal: new AbortController().signal, report: () => undefined }
+  return action.run(site.api as never, new Form(Object.fromEntries(inputs)), work)
 }
 
 function docker(): VolumeDriver {
@@ -147,7 +148,7 @@ const changes: Record<string, (name: string, values: Values) => Promise<unknown>
   api: (name, body) => site.api.call('volume.set', { params: { name }, body }),
   cli: (name, values) => cli(`volume set ${name}`, values),
   apply: (name, values) => apply('volume', { name, ...values }),
-  console: async (name, values) => submit(configureVolume(await show(name)), values),
+  console: async (name, values) => submit(configureVolume(await show(name), false), values),
 }
 
 /** Checks that `request` fails for the `expected` reason, and leaves the configuration as it was. */

@@ -1,17 +1,17 @@
 // The actions on backup targets, backup jobs and the backups in a target.
 import type { Reply } from '../../../api/contract.ts'
 import { newAgeIdentity } from '../../../common/age-identity.ts'
-import { formatInterval, parsePositiveDuration } from '../../../common/duration.ts'
+import { parsePositiveDuration } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName, checkNewVolumeName } from '../../../common/names.ts'
-import { formatTier, parseBackupRetention } from '../../../common/retention.ts'
-import { formatExactSize } from '../../../common/units.ts'
+import { parseBackupRetention } from '../../../common/retention.ts'
 import { Callout } from '../components/ui.tsx'
 import type { Action, Field, Form } from '../data/action.ts'
+import type { Choices } from '../data/choices.ts'
 import type { ConsoleClient } from '../data/client.ts'
 import { counted, someOf } from '../data/text.ts'
-import { withTimeOfDay } from './timed-schedules.ts'
-import { limitField, parseRate, policyNames } from './volumes.tsx'
+import { editSchedule, withTimeOfDay } from './schedules.tsx'
+import { decryptField, limitField, parseRate } from './volumes.tsx'
 
 type Target = Reply<'backup_target.add'>
 type Backup = Reply<'backup.list'>[number]
@@ -23,7 +23,13 @@ const bucketFields: Field[] = [
   { name: 'url', label: 'Bucket', placeholder: 's3://BUCKET/PREFIX' },
   { name: 'endpoint', label: 'Endpoint', placeholder: 'Amazon S3', isOptional: true },
   { name: 'region', label: 'Region', placeholder: 'us-east-1', isOptional: true },
-  { name: 'ca', label: 'CA certificate of the endpoint', type: 'lines', isOptional: true },
+  {
+    name: 'ca',
+    label: 'CA certificate of the endpoint',
+    type: 'lines',
+    flag: 'endpoint-ca-file',
+    isOptional: true,
+  },
   { name: 'access_key_id', label: 'Access key ID' },
   { name: 'secret_access_key', label: 'Secret access key', type: 'password' },
 ]
@@ -36,13 +42,21 @@ export function addBucket(): Action {
   // The form shows the key before it is in use, so a lost reply cannot lose it.
   const newKey = newAgeIdentity()
   return {
+    id: 'backup_target.add',
     label: 'Add target',
     title: 'Add an S3 bucket for backups',
     submitLabel: 'Add',
     role: 'admin',
     fields: [
       ...bucketFields,
-      { name: 'key', label: 'Encryption key', initial: newKey, isOptional: true, hint: keyHint },
+      {
+        name: 'key',
+        label: 'Encryption key',
+        initial: newKey,
+        flag: 'key-file',
+        isOptional: true,
+        hint: keyHint,
+      },
       { name: 'no_encrypt', label: 'Do not encrypt the backups', type: 'checkbox' },
       { name: 'replace', label: 'Replace the target of this name', type: 'checkbox' },
       {
@@ -55,10 +69,14 @@ export function addBucket(): Action {
     command: form =>
       [
         `shoal backup target add ${form.word('name')} ${form.word('url')}`,
-        form.flags({ endpoint: 'endpoint', region: 'region', replace: 'replace' }),
+        form.flags({
+          endpoint: 'endpoint',
+          region: 'region',
+          replace: 'replace',
+        }),
         ' --credentials-file PATH',
         form.isSet('ca') ? ' --endpoint-ca-file PATH' : '',
-        keyFlag(form),
+        keyFlag(form, newKey),
       ].join(''),
     run: async (client, form) => {
       const body = {
@@ -80,15 +98,16 @@ export function addBucket(): Action {
   }
 }
 
-function keyFlag(form: Form): string {
+function keyFlag(form: Form, newKey: string): string {
   if (form.isSet('no_encrypt')) return ' --no-encrypt'
-  return form.isChanged('key') ? ' --key-file PATH' : ' --new-key-file PATH'
+  return form.text('key') !== newKey ? ' --key-file PATH' : ' --new-key-file PATH'
 }
 
 /** Returns the console's action for `shoal backup target remove`. */
 export function removeTarget({ name, encrypted }: Target): Action {
   const key = encrypted ? ' The cluster forgets the key, without which none can be restored.' : ''
   return {
+    id: 'backup_target.remove',
     label: 'Remove',
     title: `Remove backup target ${name}`,
     role: 'admin',
@@ -113,6 +132,7 @@ function jobFields(targets: string[], volume?: string): Field[] {
 /** Returns the console's action for `shoal backup create`. `targets` must not be empty. */
 export function createBackup(targets: string[], volume?: string): Action {
   return {
+    id: 'backup.create',
     label: 'Back up',
     title: 'Back a volume up now',
     role: 'operator',
@@ -121,14 +141,16 @@ export function createBackup(targets: string[], volume?: string): Action {
       ...jobFields(targets, volume),
       limitField,
       { name: 'full', label: 'Upload all data, as the start of a new chain', type: 'checkbox' },
+      decryptField,
     ],
     command: form =>
-      `shoal backup create ${form.word('volume')}${form.flags({ to: 'target', limit: 'limit', full: 'full' })}`,
+      `shoal backup create ${form.word('volume')}${form.flags({ to: 'target', limit: 'limit', full: 'full', decrypt: 'decrypt' })}`,
     run: async (client, form) => {
       const body = {
         volume: form.text('volume'),
         target: form.text('target'),
         full: form.isSet('full'),
+        decrypt: form.isSet('decrypt'),
         limit: form.optional('limit', parseRate),
       }
       return `Backing up ${(await client.call('backup.create', { body })).volume}`
@@ -139,6 +161,7 @@ export function createBackup(targets: string[], volume?: string): Action {
 /** Returns the console's action for `shoal schedule add`. `targets` must not be empty. */
 export function scheduleBackups(targets: string[], volume?: string): Action {
   const action: Action = {
+    id: 'backup.schedule',
     label: 'Add schedule',
     title: 'Back a volume up periodically',
     role: 'admin',
@@ -148,9 +171,10 @@ export function scheduleBackups(targets: string[], volume?: string): Action {
       { name: 'every_ms', label: 'Every', initial: '1d' },
       { name: 'keep_ms', label: 'Keep for at least', initial: '4w' },
       limitField,
+      decryptField,
     ],
     command: form =>
-      `shoal schedule add --volume ${form.word('volume')}${form.flags({ to: 'target', every: 'every_ms', keep: 'keep_ms', limit: 'limit' })}`,
+      `shoal schedule add --volume ${form.word('volume')}${form.flags({ to: 'target', every: 'every_ms', keep: 'keep_ms', limit: 'limit', decrypt: 'decrypt' })}`,
     run: async (client, form) => {
       const every_ms = form.parse('every_ms', parsePositiveDuration)
       const body = {
@@ -159,6 +183,7 @@ export function scheduleBackups(targets: string[], volume?: string): Action {
         every_ms,
         ...form.parse('keep_ms', text => parseBackupRetention(text, every_ms)),
         full_every_ms: null,
+        decrypt: form.isSet('decrypt'),
         limit: form.optional('limit', parseRate),
       }
       await refuseScheduled(client, body)
@@ -168,7 +193,11 @@ export function scheduleBackups(targets: string[], volume?: string): Action {
   return withTimeOfDay(action, {
     volume: form => form.text('volume'),
     keepField: 'keep_ms',
-    settings: form => ({ target: form.text('target'), limit: form.optional('limit', parseRate) }),
+    settings: form => ({
+      target: form.text('target'),
+      limit: form.optional('limit', parseRate),
+      decrypt: form.isSet('decrypt'),
+    }),
   })
 }
 
@@ -186,47 +215,21 @@ async function refuseScheduled(
   })
 }
 
-/** Returns the action that changes a volume's own schedule, and keeps what its form does not show. */
+/** Returns the action that changes a volume's own schedule for a target. */
 export function editBackupSchedule(
   { volume, target }: Job,
   old: NonNullable<Job['schedule']>,
 ): Action {
-  const { keep_min, full_every_ms, limit } = old
-  // The tier `12 x 1mo` is typed as `12mo`.
-  const keep = [
-    formatInterval(old.keep_ms),
-    ...old.tiers.map(one => formatTier(one).replace(' x 1', '')),
-  ]
-  const kept = ` --keep-min ${keep_min} --full-every ${formatInterval(full_every_ms)}${limit === null ? '' : ` --limit ${formatExactSize(limit)}`}`
-  return {
-    label: 'Edit schedule',
-    title: `Change the backups of ${volume} to ${target}`,
-    submitLabel: 'Save',
-    role: 'admin',
-    fields: [
-      { name: 'every_ms', label: 'Every', initial: formatInterval(old.every_ms) },
-      { name: 'keep_ms', label: 'Keep for at least', initial: keep.join() },
-    ],
-    command: form =>
-      `shoal schedule add --volume ${volume} --to ${target}${form.flags({ every: 'every_ms', keep: 'keep_ms' })}${kept}`,
-    run: async (client, form) => {
-      const every_ms = form.parse('every_ms', parsePositiveDuration)
-      const retention =
-        form.isChanged('keep_ms') &&
-        form.parse('keep_ms', text => parseBackupRetention(text, every_ms))
-      await client.call('backup.schedule', {
-        body: { ...old, volume, target, every_ms, ...retention },
-      })
-      return `Changed the backups of ${volume}`
-    },
-  }
+  return editSchedule({ ...old, name: `${target}/${volume}`, only: [volume], target })
 }
 
 /** Returns the console's action for `shoal schedule remove`. */
 export function unscheduleBackups({ volume, target }: Reply<'backup.schedule'>): Action {
   return {
-    label: 'Remove schedule',
+    id: 'backup.unschedule',
+    label: 'Remove',
     title: `Stop backing ${volume} up to ${target}`,
+    submitLabel: 'Remove schedule',
     role: 'admin',
     description: 'Its backups are kept. They expire only while another schedule uses this target.',
     command: () => `shoal schedule remove ${target}/${volume}`,
@@ -259,6 +262,7 @@ export function cancelJob(
 ): Action {
   const [label, title, description] = cancellations[what]
   return {
+    id: 'backup.cancel',
     label,
     title: `${title} ${volume}`,
     submitLabel: what === 'notice' ? label : `Cancel ${what.split('_')[0]}`,
@@ -276,16 +280,17 @@ export function cancelJob(
 }
 
 /** Returns the console's action for `shoal backup restore`. */
-export function restoreBackup(backup: Backup, status: Reply<'status.show'>): Action {
+export function restoreBackup(backup: Backup, { policies }: Choices): Action {
   const { target, volume, snapshot } = backup
   return {
+    id: 'backup.restore',
     label: 'Restore',
     title: `Restore ${backup.name}`,
     role: 'operator',
     description: 'The new volume cannot be used until the restore is complete.',
     fields: [
-      { name: 'name', label: 'Name of the new volume' },
-      { name: 'policy', label: 'Policy', options: policyNames(status) },
+      { name: 'name', label: 'Name of the new volume', isNewVolume: true },
+      { name: 'policy', label: 'Policy', options: policies },
       { name: 'skip_damaged', label: 'Restore what is left if it is damaged', type: 'checkbox' },
     ],
     command: form =>
@@ -305,6 +310,7 @@ export function deleteBackup({ name, target, volume, snapshot }: Backup): Action
   const selector = { target, volume, snapshot }
   let shownPlan: string | undefined
   return {
+    id: 'backup.delete',
     label: 'Delete',
     title: `Delete ${name}`,
     submitLabel: 'Delete backups',

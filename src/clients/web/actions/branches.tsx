@@ -1,15 +1,16 @@
 // The actions on clones: cloning a volume as of a time, resets, their schedules, and the expiry.
 import type { Contract, Reply } from '../../../api/contract.ts'
-import { formatInterval, parsePositiveDuration } from '../../../common/duration.ts'
-import { ShoalError } from '../../../common/errors.ts'
+import { parsePositiveDuration } from '../../../common/duration.ts'
 import { checkName, checkNewVolumeName } from '../../../common/names.ts'
 import { parseSnapshotTime } from '../../../common/past-time.ts'
 import { Callout } from '../components/ui.tsx'
 import type { Action, Field, Form } from '../data/action.ts'
-import { someOf } from '../data/text.ts'
+import { type EditField, editAction } from '../data/edit.ts'
+import { showTime, someOf } from '../data/text.ts'
+import { refuseTakenName } from './schedules.tsx'
 import { exactly, volumesText } from './volumes.tsx'
 
-type Volume = Pick<Reply<'volume.show'>, 'name' | 'id' | 'keep_ms'>
+type Volume = Pick<Reply<'volume.show'>, 'name' | 'id' | 'expires_at'>
 
 const atField: Field = {
   name: 'at_ms',
@@ -40,13 +41,14 @@ function timeOf(form: Form): number | undefined {
 export function cloneVolume(volume: Volume): Action {
   const { name } = volume
   return {
+    id: 'volume.clone',
     label: 'Clone',
     title: `Clone ${name}`,
     submitLabel: 'Create',
     role: 'operator',
     description: 'A clone is writable at once, and uses space only for its changes.',
     fields: [
-      { name: 'name', label: 'Name of the new volume' },
+      { name: 'name', label: 'Name of the new volume', isNewVolume: true },
       { ...atField, hint: 'The newest snapshot up to this time. By default, the present content.' },
       { name: 'policy', label: 'Policy', placeholder: 'that of the source', isOptional: true },
       keepField,
@@ -78,6 +80,7 @@ export function resetClones(names: string[]): Action {
     },
   })
   return {
+    id: 'volume.reset',
     label: 'Reset',
     title: `Reset ${volumesText(names)}`,
     role: 'operator',
@@ -121,26 +124,33 @@ export function resetClones(names: string[]): Action {
   }
 }
 
+/** Returns the field that changes a lifetime. It starts empty, because a lifetime counts from now. */
+export function lifetimeField(label: string): EditField<number | null> {
+  const parse = (text: string) => (text === 'none' ? null : parsePositiveDuration(text))
+  return { label, flag: 'keep', placeholder: '7d, or none', isOptional: true, parse }
+}
+
+/** Describes when something expires, in a sentence. */
+export function describeExpiry(expiresAt: string | null | undefined): string {
+  return expiresAt ? `It expires at ${showTime(expiresAt)}.` : 'It does not expire.'
+}
+
 /** Returns the console's action for `shoal volume set --keep`. */
 export function changeExpiry(volume: Volume): Action {
-  const { name, keep_ms } = volume
-  return {
+  const { name, expires_at } = volume
+  return editAction<{ keep_ms?: number | null }>({
+    id: 'volume.expiry',
     label: 'Expiry',
     title: `Change the expiry of ${name}`,
-    submitLabel: 'Save',
     role: 'operator',
-    description: 'The time counts from now. Without one, the clone stays.',
-    fields: [{ ...keepField, initial: keep_ms ? formatInterval(keep_ms) : '' }],
-    command: form =>
-      `shoal volume set ${name} --keep ${form.isSet('keep_ms') ? form.word('keep_ms') : 'none'}`,
-    run: async (client, form) => {
-      await client.call('volume.set', {
-        ...exactly(volume),
-        body: { keep_ms: keepOf(form) ?? null },
-      })
+    description: `${describeExpiry(expires_at)} A new time counts from now.`,
+    fields: { keep_ms: { ...lifetimeField(keepField.label), hint: keepField.hint } },
+    command: flags => `shoal volume set ${name}${flags}`,
+    save: async (client, body) => {
+      await client.call('volume.set', { ...exactly(volume), body })
       return `Changed the expiry of ${name}`
     },
-  }
+  })
 }
 
 /** Returns the console's action for `shoal schedule add --reset` with one clone. */
@@ -148,6 +158,7 @@ export function scheduleResets(volume: string): Action {
   const time_zone = Intl.DateTimeFormat().resolvedOptions().timeZone
   const hint = `In the time zone ${time_zone}.`
   return {
+    id: 'schedule.resets',
     label: 'Schedule resets',
     title: `Reset ${volume} periodically`,
     submitLabel: 'Add schedule',
@@ -164,8 +175,7 @@ export function scheduleResets(volume: string): Action {
       `shoal schedule add ${form.word('name')} --reset --volume ${volume} --every ${form.word('every_ms')}${form.flags({ at: 'at' })} --time-zone ${time_zone}`,
     run: async (client, form) => {
       const name = form.parse('name', text => checkName('schedule', text))
-      if ((await client.call('named_schedule.list')).some(one => one.name === name))
-        throw new ShoalError('exists', `the schedule ${name} exists already`)
+      await refuseTakenName(client, name)
       const body = {
         ...{ name, reset: true, only: [volume], time_zone },
         every_ms: form.parse('every_ms', parsePositiveDuration),

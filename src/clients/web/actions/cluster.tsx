@@ -6,15 +6,17 @@ import { checkName } from '../../../common/names.ts'
 import { type Role, roles } from '../../../common/roles.ts'
 import { Message } from '../components/ui.tsx'
 import type { Action, Field } from '../data/action.ts'
+import { showTime } from '../data/text.ts'
 
 type Task = Pick<Reply<'task.show'>, 'id' | 'kind' | 'state' | 'started_at'>
 
 const cancellableKinds = ['drain', 'replace', 'scrub', 'flatten', 'convert']
 const pausableKinds = [...cancellableKinds, 'rebuild', 'resync', 'rebalance', 'merge']
 
-/** Returns what can be done with a task in its state. */
-export function taskActions(task: Task): Action[] {
-  if (['done', 'failed', 'undoing'].includes(task.state)) return []
+/** Returns what can be done with a task in its state. A token that `isScoped` cannot stop a rewrite. */
+export function taskActions(task: Task, isScoped: boolean): Action[] {
+  if (['done', 'failed', 'cancelled', 'undoing'].includes(task.state)) return []
+  if (isScoped && pausableKinds.includes(task.kind)) return []
   if (task.started_at) return [cancelTask(task)]
   if (!pausableKinds.includes(task.kind)) return []
   return [togglePause(task), ...(cancellableKinds.includes(task.kind) ? [cancelTask(task)] : [])]
@@ -32,6 +34,7 @@ export function togglePause({ id, kind, state }: Task): Action {
     replace: 'This applies to the whole rebalance, of which a replacement is a part.',
   }
   return {
+    id: `task.${verb}`,
     label,
     title: `${label} ${id}`,
     role: 'operator',
@@ -43,6 +46,7 @@ export function togglePause({ id, kind, state }: Task): Action {
 
 function cancelTask({ id }: Task): Action {
   return {
+    id: 'task.cancel',
     label: 'Cancel',
     title: `Cancel ${id}`,
     submitLabel: 'Cancel task',
@@ -67,11 +71,33 @@ function cancelTask({ id }: Task): Action {
   }
 }
 
-/** Returns the console's action for `shoal token create`. */
-export function createToken(): Action {
+const lastingField: Field = {
+  name: 'lasting',
+  label: 'Let it outlast your sign-in',
+  type: 'checkbox',
+  hint: 'Not for the role admin.',
+}
+/** The most by which the clocks of the browser and of the cluster are expected to differ. */
+const clockErrorMs = 600_000
+
+/** Returns a warning if a token expires before `ttlMs` have passed since `fromMs`. */
+function earlyExpiry(
+  { expires_at }: Reply<'token.renew'>,
+  fromMs: number,
+  ttlMs: number,
+): string[] {
+  if (Date.parse(expires_at) >= fromMs + ttlMs - clockErrorMs) return []
+  return [
+    `it expires at ${expires_at}, which is earlier than you asked, because it cannot outlive your token or the one that has created it; for a longer life, create it on a peer`,
+  ]
+}
+
+/** Returns the console's action for `shoal token create`. `isSignedIn` is true after a sign-in with a provider. */
+export function createToken(isSignedIn: boolean): Action {
   const hint =
     'A viewer reads, an operator manages volumes and maintenance, and an admin does everything. With the role mirror, another cluster sends volumes here.'
   return {
+    id: 'token.create',
     label: 'Create token',
     title: 'Create a token',
     submitLabel: 'Create',
@@ -89,11 +115,12 @@ export function createToken(): Action {
         name: 'ttl_ms',
         label: 'Lifetime',
         initial: defaults.apiToken.lifetime,
-        hint: 'The new token ends when yours expires or is revoked. Create a lasting one on a peer.',
+        hint: 'The new token ends at the latest when yours expires or is revoked.',
       },
+      ...(isSignedIn ? [lastingField] : []),
     ],
     command: form =>
-      `shoal token create ${form.word('name')} --role ${form.word('role')}${form.flags({ project: 'project' })} --ttl ${form.word('ttl_ms')}`,
+      `shoal token create ${form.word('name')} --role ${form.word('role')}${form.flags({ project: 'project', lasting: 'lasting' })} --ttl ${form.word('ttl_ms')}`,
     run: async (client, form) => {
       const name = form.parse('name', text => checkName('token', text))
       const ttl_ms = form.parse('ttl_ms', parsePositiveDuration)
@@ -102,9 +129,11 @@ export function createToken(): Action {
         role: form.text('role') as Role,
         ttl_ms,
         project: form.optional('project', String),
+        lasting: form.isSet('lasting'),
       }
-      const { token } = await client.call('token.create', { body })
-      return { notice: `Created token ${name}`, secret: token }
+      const created = await client.call('token.create', { body })
+      const warnings = earlyExpiry(created, Date.parse(created.created_at), ttl_ms)
+      return { notice: `Created token ${name}`, secret: created.token, warnings }
     },
   }
 }
@@ -113,6 +142,7 @@ export function createToken(): Action {
 export function renewToken(name: string): Action {
   const hint = 'It cannot outlive your own token. For a longer life, run the command on a peer.'
   return {
+    id: 'token.renew',
     label: 'Renew',
     title: `Renew token ${name}`,
     role: 'admin',
@@ -120,8 +150,11 @@ export function renewToken(name: string): Action {
     command: form => `shoal token renew ${name} --ttl ${form.word('ttl_ms')}`,
     run: async (client, form) => {
       const body = { ttl_ms: form.parse('ttl_ms', parsePositiveDuration) }
-      await client.call('token.renew', { params: { name }, body })
-      return `Renewed token ${name}`
+      const renewed = await client.call('token.renew', { params: { name }, body })
+      const warnings = client.hasChangedNothing
+        ? [`it already lasts until ${renewed.expires_at}, and a renewal never shortens a life`]
+        : earlyExpiry(renewed, Date.now(), body.ttl_ms)
+      return { notice: `Renewed token ${name} until ${showTime(renewed.expires_at)}`, warnings }
     },
   }
 }
@@ -129,6 +162,7 @@ export function renewToken(name: string): Action {
 /** Returns the console's action for `shoal token revoke`. */
 export function revokeToken(name: string, isOwn: boolean): Action {
   return {
+    id: 'token.revoke',
     label: 'Revoke',
     title: `Revoke token ${name}`,
     role: 'admin',
@@ -160,6 +194,7 @@ export function addAlertTarget(kind: 'webhook' | 'smtp'): Action {
     },
   ]
   return {
+    id: `alert.add_${kind}`,
     label: kind === 'smtp' ? 'Add mail target' : 'Add webhook',
     title: kind === 'smtp' ? 'Send alerts by mail' : 'Send alerts to a webhook',
     submitLabel: 'Add',
@@ -169,9 +204,10 @@ export function addAlertTarget(kind: 'webhook' | 'smtp'): Action {
       { name: kind, label: 'URL', type: 'password', hint },
       ...(kind === 'smtp' ? addresses : []),
       { name: 'severity', label: 'Lowest severity', options: ['warn', 'error'] },
+      { name: 'replace', label: 'Replace the target of this name', type: 'checkbox' },
     ],
     command: form =>
-      `shoal alert target add ${form.word('name')} --${kind} -${form.flags({ from: 'from', to: 'to', severity: 'severity' })}`,
+      `shoal alert target add ${form.word('name')} --${kind} -${form.flags({ from: 'from', to: 'to', severity: 'severity', replace: 'replace' })}`,
     run: async (client, form) => {
       const body = {
         name: form.parse('name', text => checkName('alert target', text)),
@@ -180,6 +216,7 @@ export function addAlertTarget(kind: 'webhook' | 'smtp'): Action {
         from: form.optional('from', String),
         to: form.list('to'),
         severity: form.text('severity') as 'warn' | 'error',
+        replace: form.isSet('replace'),
       }
       return `Added alert target ${(await client.call('alert.add_target', { body })).name}`
     },
@@ -189,10 +226,12 @@ export function addAlertTarget(kind: 'webhook' | 'smtp'): Action {
 /** Returns the console's action for `shoal alert test`. */
 export function testAlertTarget(name: string): Action {
   return {
+    id: 'alert.test',
     label: 'Test',
     title: `Send a test message to ${name}`,
     submitLabel: 'Send',
     role: 'operator',
+    changesNothing: true,
     command: () => `shoal alert test ${name}`,
     run: async client => {
       await client.call('alert.test', { params: { name } })
@@ -204,6 +243,7 @@ export function testAlertTarget(name: string): Action {
 /** Returns the console's action for `shoal alert target remove`. */
 export function removeAlertTarget(name: string): Action {
   return {
+    id: 'alert.remove',
     label: 'Remove',
     title: `Remove alert target ${name}`,
     role: 'admin',
@@ -224,6 +264,7 @@ export function removeAlertTarget(name: string): Action {
 export function silenceAlerts(codes: string[]): Action {
   const suggest: Field['suggest'] = async () => codes.map(code => [code, ''])
   return {
+    id: 'alert.silence',
     label: 'Silence',
     title: 'Silence alerts',
     role: 'operator',
@@ -248,6 +289,7 @@ export function silenceAlerts(codes: string[]): Action {
 /** Returns the console's action for `shoal alert silence --end`. */
 export function endSilence(code: string | null): Action {
   return {
+    id: 'alert.end_silence',
     label: 'End',
     title: `End the silence of ${code ?? 'all codes'}`,
     submitLabel: 'End silence',

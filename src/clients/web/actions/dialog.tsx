@@ -4,11 +4,20 @@ import { type ComponentChildren, isValidElement } from 'preact'
 import { useEffect, useId, useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { ShownObjects } from '../../../api/shown-objects.ts'
 import { ShoalError } from '../../../common/errors.ts'
-import { Callout, ErrorNote } from '../components/ui.tsx'
-import { type Action, type Field, Form, fieldOf, type Secret } from '../data/action.ts'
+import { Callout, ErrorNote, Message, Meter } from '../components/ui.tsx'
+import {
+  type Action,
+  type Field,
+  Form,
+  fieldOf,
+  type Outcome,
+  type Progress,
+  unchangedNotice,
+} from '../data/action.ts'
 import type { ConsoleClient } from '../data/client.ts'
-import { inTermsOfForm } from '../data/form-errors.ts'
+import { adviceInTermsOf, inTermsOfForm } from '../data/form-errors.ts'
 import { useAction, useSession } from '../data/hooks.ts'
+import type { Session } from '../data/session.ts'
 import { FieldInput } from './fields.tsx'
 
 /** The pause in typing after which the preview is repeated. */
@@ -30,8 +39,10 @@ export function ActionButtons(props: {
   const session = useSession()
   const all = props.actions.filter((one): one is Action => !!one)
   const offered = all.filter(one => session.may(one.role))
-  const denied =
-    (props.namesRoles ?? !props.subject) ? all.filter(one => !offered.includes(one)) : []
+  // No token of a project can have the role admin.
+  const isAttainable = (one: Action) => !session.isScoped || one.role !== 'admin'
+  const others = all.filter(one => !offered.includes(one) && isAttainable(one))
+  const denied = (props.namesRoles ?? !props.subject) ? others : []
   if (offered.length + denied.length === 0) return null
   const classOf = (action: Action, index: number) =>
     [
@@ -60,51 +71,83 @@ export function ActionButtons(props: {
   )
 }
 
+/** Returns `action` with the fields that the session's token may use. */
+function asOffered(action: Action, session: Session): Action {
+  const { prefix } = session.user
+  const withPrefix = (field: Field): Field =>
+    field.isNewVolume && prefix !== undefined
+      ? { initial: prefix, ...field, hint: `It must begin with ${prefix}` }
+      : field
+  const fields = action.fields?.filter(one => session.may(one.role ?? action.role))
+  return { ...action, fields: fields?.map(withPrefix) }
+}
+
 /** A dialog that closes when its action succeeds, and otherwise shows the error and keeps the input. */
-export function ActionDialog({ action }: { action: Action }) {
+export function ActionDialog(props: { action: Action }) {
   const session = useSession()
+  const [action] = useState(() => asOffered(props.action, session))
   const attempt = useAction()
-  const [result, setResult] = useState<Secret | null>(null)
+  const [result, setResult] = useState<Outcome | null>(null)
+  const [running, setRunning] = useState<Running | null>(null)
   const dialog = useRef<HTMLDialogElement>(null)
   const titleId = useId()
   useLayoutEffect(() => dialog.current!.showModal(), [])
   const { previewClient, boundClient } = useShownObjects(action)
   const close = () => dialog.current?.close()
   const submit = async (form: Form) => {
-    const outcome = await action.run(await boundClient(), form)
-    session.report(typeof outcome === 'string' ? outcome : outcome.notice)
-    if (typeof outcome === 'string') close()
-    else setResult(outcome)
+    const client = await boundClient()
+    const stopper = new AbortController()
+    const report = (progress: Progress) => setRunning({ ...progress, stop: () => stopper.abort() })
+    const work = { signal: stopper.signal, report }
+    const ran = await action.run(client, form, work).finally(() => setRunning(null))
+    const outcome: Outcome = typeof ran === 'string' ? { notice: ran } : ran
+    const isIdle = client.hasChangedNothing && !action.changesNothing
+    const notice = isIdle ? unchangedNotice : outcome.notice
+    session.report(notice)
+    if (outcome.secret || outcome.warnings?.length) setResult({ ...outcome, notice })
+    else close()
   }
   return (
     <dialog
       ref={dialog}
       aria-labelledby={titleId}
-      onClose={() => session.action === action && session.show(null)}
+      data-action={action.id}
+      onClose={() => session.action === props.action && session.show(null)}
       // Closing would not stop the request, but would hide its error.
       onCancel={event => attempt.isBusy && event.preventDefault()}
     >
       <h2 id={titleId}>{action.title}</h2>
       {result ? (
-        <form method="dialog">
-          <Callout tone="warn">Copy it now. It is not shown again.</Callout>
-          <code class="secret">{result.secret}</code>
-          <footer>
-            <button type="submit" class="primary" ref={button => button?.focus()}>
-              Done
-            </button>
-          </footer>
-        </form>
+        <Result action={action} outcome={result} />
       ) : (
         <ActionForm
-          action={action}
-          attempt={attempt}
-          previewClient={previewClient}
+          {...{ action, attempt, running, previewClient }}
           onSubmit={form => void attempt.run(() => submit(form))}
           onCancel={close}
         />
       )}
     </dialog>
+  )
+}
+
+function Result({ action, outcome }: { action: Action; outcome: Outcome }) {
+  const { notice, secret, warnings = [] } = outcome
+  return (
+    <form method="dialog">
+      <p>{notice}.</p>
+      {warnings.map(warning => (
+        <Callout tone="warn">
+          <Message text={adviceInTermsOf(warning, action)} />
+        </Callout>
+      ))}
+      {secret && <Callout tone="warn">Copy it now. It is not shown again.</Callout>}
+      {secret && <code class="secret">{secret}</code>}
+      <footer>
+        <button type="submit" class="primary" ref={button => button?.focus()}>
+          Done
+        </button>
+      </footer>
+    </form>
   )
 }
 
@@ -136,7 +179,13 @@ function useShownObjects({ title, command, fields = [] }: Action) {
   return { previewClient, boundClient }
 }
 
+/** A long action that has reported its progress. */
+interface Running extends Progress {
+  stop: () => void
+}
+
 interface FormProps {
+  running: Running | null
   action: Action
   attempt: { isBusy: boolean; error: unknown }
   previewClient: () => ConsoleClient
@@ -144,12 +193,13 @@ interface FormProps {
   onCancel: () => void
 }
 
-function ActionForm({ action, attempt, previewClient, onSubmit, onCancel }: FormProps) {
+function ActionForm({ action, attempt, running, previewClient, onSubmit, onCancel }: FormProps) {
   const { fields = [] } = action
   const [values, setValues] = useState(() => initialValues(fields))
   const [submitted, setSubmitted] = useState(values)
   const [typed, setTyped] = useState('')
-  const form = new Form(values, initialValues(fields))
+  const [file, setFile] = useState<File>()
+  const form = new Form(values, file)
   const preview = usePreview(action, values, previewClient)
   const name = action.confirm?.(form) ?? null
   const isReady = preview.isPassed && !attempt.isBusy && (name === null || typed.trim() === name)
@@ -172,6 +222,7 @@ function ActionForm({ action, attempt, previewClient, onSubmit, onCancel }: Form
           value={values[field.name]!}
           error={field.name === faulty ? error : null}
           onChange={value => setValues(old => ({ ...old, [field.name]: value }))}
+          onFile={setFile}
         />
       ))}
       {preview.content}
@@ -185,19 +236,38 @@ function ActionForm({ action, attempt, previewClient, onSubmit, onCancel }: Form
         />
       )}
       <Command text={action.command(form)} />
-      <footer>
-        <button type="button" disabled={attempt.isBusy} onClick={onCancel}>
-          Cancel
-        </button>
-        <button
-          type="submit"
-          class={action.isDestructive ? 'danger' : 'primary'}
-          disabled={!isReady}
-        >
-          {attempt.isBusy ? 'Working…' : (action.submitLabel ?? action.label)}
-        </button>
-      </footer>
+      {running && <ProgressBar progress={running} />}
+      <Footer {...{ action, running, isReady, onCancel }} isBusy={attempt.isBusy} />
     </form>
+  )
+}
+
+function ProgressBar({ progress: { text, share } }: { progress: Progress }) {
+  const element = useRef<HTMLDivElement>(null)
+  useEffect(() => element.current!.scrollIntoView({ block: 'nearest' }), [])
+  return (
+    <div ref={element} class="progress">
+      <Meter share={share} tone="info" />
+      <span role="progressbar" aria-label="Progress" aria-valuenow={Math.floor(100 * share)}>
+        {text}
+      </span>
+    </div>
+  )
+}
+
+function Footer(
+  props: Pick<FormProps, 'action' | 'running' | 'onCancel'> & { isReady: boolean; isBusy: boolean },
+) {
+  const { action, running, isReady, isBusy } = props
+  return (
+    <footer>
+      <button type="button" disabled={isBusy && !running} onClick={running?.stop ?? props.onCancel}>
+        {running?.stopLabel ?? 'Cancel'}
+      </button>
+      <button type="submit" class={action.isDestructive ? 'danger' : 'primary'} disabled={!isReady}>
+        {isBusy ? 'Working…' : (action.submitLabel ?? action.label)}
+      </button>
+    </footer>
   )
 }
 
@@ -236,7 +306,7 @@ function usePreview(
     if (!preview || !isComplete) return undefined
     let isCurrent = true
     const check = async () => {
-      const outcome = await preview(newClient(), new Form(values, initialValues(fields))).then(
+      const outcome = await preview(newClient(), new Form(values)).then(
         // A check may return the reply of its dry run, which would break the rendering of the form.
         content => ({
           content: typeof content === 'string' || isValidElement(content) ? content : null,

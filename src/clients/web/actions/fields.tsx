@@ -19,12 +19,18 @@ interface FieldProps {
   value: string
   error: unknown
   onChange: (value: string) => void
+  onFile?: (file: File | undefined) => void
 }
 
 /** Renders one field. */
-export function FieldInput({ field, value, error, onChange }: FieldProps) {
+export function FieldInput({ field, value, error, onChange, onFile }: FieldProps) {
   const id = useId()
-  const shared = { id, 'aria-invalid': !!error, 'aria-describedby': `${id}-notes` }
+  const shared = {
+    id,
+    name: field.name,
+    'aria-invalid': !!error,
+    'aria-describedby': `${id}-notes`,
+  }
   const isCheckbox = field.type === 'checkbox'
   return (
     <div class={isCheckbox ? 'field check' : 'field'}>
@@ -38,6 +44,16 @@ export function FieldInput({ field, value, error, onChange }: FieldProps) {
           checked={value === checked}
           onChange={event => onChange(event.currentTarget.checked ? checked : '')}
         />
+      ) : field.type === 'file' ? (
+        <input
+          {...shared}
+          type="file"
+          required
+          onChange={({ currentTarget: { files } }) => {
+            onFile?.(files?.[0])
+            onChange(files?.[0]?.name ?? '')
+          }}
+        />
       ) : field.type === 'lines' ? (
         <textarea
           {...shared}
@@ -50,7 +66,7 @@ export function FieldInput({ field, value, error, onChange }: FieldProps) {
       ) : field.options ? (
         <select {...shared} value={value} onChange={event => onChange(event.currentTarget.value)}>
           {field.options.map(option => (
-            <option value={option}>{option || 'any'}</option>
+            <option value={option}>{option || field.placeholder}</option>
           ))}
         </select>
       ) : (

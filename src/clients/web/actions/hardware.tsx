@@ -54,7 +54,7 @@ function newDisk(form: Form) {
 function checkNewDisk(client: ConsoleClient, peer: string, form: Form) {
   const isWiped = form.isSet('wipe')
   const change = { type: 'disk_add_path', ...newDisk(form), class: null, wipe: isWiped } as const
-  return previewPlan(client, change, 0, peer)
+  return previewPlan(client, change, { peer })
 }
 
 function addCommand(peer: string, form: Form): string {
@@ -69,6 +69,7 @@ function add(client: ConsoleClient, peer: string, form: Form): Promise<Disk> {
 /** Returns the console's action for `shoal disk add`. */
 export function addDisk(peer: string): Action {
   return {
+    id: 'disk.add',
     label: 'Add disk',
     title: `Add a disk to ${peer}`,
     role: 'admin',
@@ -91,6 +92,7 @@ export function replaceDisk(disk: Disk): Action {
     return client.call('disk.replace', { params: { id }, body })
   }
   return {
+    id: 'disk.replace',
     label: 'Replace',
     title: `Replace disk ${id}`,
     submitLabel: 'Replace disk',
@@ -126,6 +128,7 @@ export function replaceDisk(disk: Disk): Action {
 export function removeDisk(disk: Disk): Action {
   const request = { params: { id: disk.id }, query: { force: hasFailed(disk) } }
   return {
+    id: 'disk.remove',
     label: 'Remove',
     title: `Remove disk ${disk.id}`,
     submitLabel: 'Remove disk',
@@ -149,6 +152,7 @@ export function removeDisk(disk: Disk): Action {
 /** Returns the console's action for `shoal disk scrub`. */
 export function checkDisk({ id, peer }: Disk): Action {
   return {
+    id: 'disk.scrub',
     label: 'Scrub',
     title: `Scrub disk ${id}`,
     role: 'operator',
@@ -176,6 +180,7 @@ export function toggleDrain(drained: Disk | Peer): Action {
   const label = isStart ? 'Drain' : 'Stop draining'
   const verb = isStart ? 'drain' : 'undrain'
   return {
+    id: `${isDisk ? 'disk' : 'peer'}.${verb}`,
     label,
     title: `${label} ${kind} ${name}`,
     role: 'operator',
@@ -187,7 +192,7 @@ export function toggleDrain(drained: Disk | Peer): Action {
       const { effects } = describeServiceMoves(services, String(name))
       return (
         <>
-          {await previewPlan(client, change, isStart ? drained.groups : 0)}
+          {await previewPlan(client, change, { emptied: isStart ? drained.groups : 0 })}
           {effects.map(effect => (
             <Callout tone="warn">This will {effect}.</Callout>
           ))}
@@ -213,6 +218,7 @@ export function replacePeer({ name }: Peer): Action {
       .filter(peer => peer.name !== name && peer.state === 'up' && !peer.is_client)
       .map(peer => [peer.name, `${peer.disks} disks`])
   return {
+    id: 'peer.replace',
     label: 'Replace',
     title: `Replace peer ${name}`,
     submitLabel: 'Replace peer',
@@ -242,6 +248,7 @@ export function toggleMaintenance({ name, maintenance_until }: Peer): Action {
   const isStart = maintenance_until === null
   const label = isStart ? 'Start maintenance' : 'End maintenance'
   return {
+    id: isStart ? 'peer.start_maintenance' : 'peer.end_maintenance',
     label,
     title: `${label} of ${name}`,
     role: 'operator',

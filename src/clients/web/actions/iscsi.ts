@@ -36,6 +36,7 @@ const noChange = {
 export function createHost(): Action {
   const hint = 'Any machine can claim any initiator name, so a host without networks gets a secret.'
   return {
+    id: 'host.create',
     label: 'Add host',
     title: 'Add an iSCSI or NVMe host',
     submitLabel: 'Add',
@@ -72,6 +73,7 @@ export function createHost(): Action {
 /** Returns the console's action for `shoal host delete`. */
 export function deleteHost(name: string): Action {
   return {
+    id: 'host.delete',
     label: 'Delete',
     title: `Delete host ${name}`,
     submitLabel: 'Delete host',
@@ -88,6 +90,7 @@ export function deleteHost(name: string): Action {
 /** Returns the console's action for `shoal peer set --iscsi-portal`. */
 export function setPortal(status: Reply<'status.show'>): Action {
   return {
+    id: 'portal.set',
     label: 'Set portal',
     title: 'Set the iSCSI portal of a peer',
     role: 'admin',
@@ -111,6 +114,7 @@ export function setPortal(status: Reply<'status.show'>): Action {
 /** Returns the console's action for `shoal export create --iscsi`. */
 export function createTarget(volume: string): Action {
   return {
+    id: 'iscsi.create',
     label: 'Export over iSCSI',
     title: `Export ${volume} over iSCSI`,
     submitLabel: 'Export',
@@ -133,6 +137,7 @@ export function createTarget(volume: string): Action {
 export function grantAccess(name: string): Action {
   const isReadOnly = (form: Form) => form.isSet('read_only')
   return {
+    id: 'iscsi.allow',
     label: 'Allow host',
     title: `Give hosts access to ${name}`,
     submitLabel: 'Allow',
@@ -152,6 +157,7 @@ export function grantAccess(name: string): Action {
 export function revokeAccess({ volume: name, hosts }: Reply<'iscsi.show'>): Action | null {
   if (hosts.length === 0) return null
   return {
+    id: 'iscsi.revoke',
     label: 'Remove host',
     title: `End the access of a host to ${name}`,
     role: 'operator',

@@ -1,18 +1,22 @@
 // The actions on mirrors and on the remote clusters that they send to.
-import type { Reply } from '../../../api/contract.ts'
-import { formatDuration, formatInterval, parsePositiveDuration } from '../../../common/duration.ts'
+import type { Contract, Reply } from '../../../api/contract.ts'
+import { formatDuration, parsePositiveDuration } from '../../../common/duration.ts'
 import { checkName } from '../../../common/names.ts'
-import { parseRetention } from '../../../common/retention.ts'
+import { formatRetention, keepsLess, parseRetention } from '../../../common/retention.ts'
 import { shellQuote } from '../../../common/text/shell-quote.ts'
-import type { Action } from '../data/action.ts'
+import { formatExactSize } from '../../../common/units.ts'
+import type { Action, Form } from '../data/action.ts'
+import { editAction } from '../data/edit.ts'
 import { someOf } from '../data/text.ts'
-import { limitField, parseRate } from './volumes.tsx'
+import { intervalField, LessProtection, releaseCommand } from './schedules.tsx'
+import { decryptField, limitField, parseRate } from './volumes.tsx'
 
 type Mirror = Reply<'mirror.show'>
 
 /** Returns the console's action for `shoal remote add`. */
 export function addRemote(): Action {
   return {
+    id: 'remote.add',
     label: 'Add remote',
     title: 'Add a remote cluster',
     submitLabel: 'Add',
@@ -25,10 +29,17 @@ export function addRemote(): Action {
         name: 'urls',
         label: 'Addresses',
         placeholder: 'https://b1:8440, https://b2:8440',
+        flag: 'url',
         hint: 'Name several of its peers, so that a mirror survives the loss of one.',
       },
-      { name: 'token', label: 'Token', type: 'password' },
-      { name: 'ca', label: 'CA certificate', type: 'lines', isOptional: true },
+      { name: 'token', label: 'Token', type: 'password', flag: 'remote-token-file' },
+      {
+        name: 'ca',
+        label: 'CA certificate',
+        type: 'lines',
+        flag: 'remote-ca-file',
+        isOptional: true,
+      },
       { name: 'replace', label: 'Replace the remote of this name', type: 'checkbox' },
     ],
     command: form => {
@@ -52,6 +63,7 @@ export function addRemote(): Action {
 /** Returns the console's action for `shoal remote remove`. */
 export function removeRemote(name: string): Action {
   return {
+    id: 'remote.remove',
     label: 'Remove',
     title: `Remove remote ${name}`,
     role: 'admin',
@@ -69,6 +81,7 @@ export function removeRemote(name: string): Action {
 export function createMirror(remotes: string[]): Action {
   const hint = 'Separate them with commas. Their snapshots are taken at one instant.'
   return {
+    id: 'mirror.create',
     label: 'Create mirror',
     title: 'Mirror volumes to another cluster',
     submitLabel: 'Create',
@@ -80,11 +93,12 @@ export function createMirror(remotes: string[]): Action {
       { name: 'every_ms', label: 'Every', initial: '5m' },
       { name: 'policy', label: 'Policy at the remote', placeholder: 'default', isOptional: true },
       limitField,
+      decryptField,
     ],
     command: form => {
       const volumes = form.list('volumes').map(shellQuote).join(' ') || 'VOLUME'
       const flags = { to: 'remote', every: 'every_ms', 'remote-policy': 'policy', limit: 'limit' }
-      return `shoal mirror create ${form.word('name')} ${volumes}${form.flags(flags)}`
+      return `shoal mirror create ${form.word('name')} ${volumes}${form.flags({ ...flags, decrypt: 'decrypt' })}`
     },
     run: async (client, form) => {
       const body = {
@@ -94,6 +108,7 @@ export function createMirror(remotes: string[]): Action {
         every_ms: form.parse('every_ms', parsePositiveDuration),
         limit: form.optional('limit', parseRate),
         policy: form.optional('policy', String),
+        decrypt: form.isSet('decrypt'),
       }
       return `Created mirror ${(await client.call('mirror.create', { body })).name}`
     },
@@ -142,6 +157,7 @@ function step({ name }: Mirror, verb: keyof typeof steps): Action {
   const { notice, ...action } = steps[verb]
   return {
     ...action,
+    id: `mirror.${verb}`,
     title: `${action.label} mirror ${name}`,
     command: () =>
       verb === 'pause' || verb === 'resume'
@@ -154,34 +170,50 @@ function step({ name }: Mirror, verb: keyof typeof steps): Action {
   }
 }
 
-function editMirror({ name, every_ms: currentMs }: Mirror): Action {
-  const hint = 'An empty field keeps its setting.'
-  return {
+type MirrorChanges = Pick<Contract['mirror.set']['body'], 'every_ms' | 'limit' | 'keep'>
+
+function editMirror(mirror: Mirror): Action {
+  const { name, every_ms, limit, keep, volumes } = mirror
+  const intervalIn = (form: Form) => form.parse('every_ms', parsePositiveDuration)
+  return editAction<MirrorChanges>({
+    id: 'mirror.edit',
     label: 'Edit',
     title: `Edit mirror ${name}`,
     submitLabel: 'Apply',
     role: 'admin',
-    description: `These settings apply only to this side. ${hint}`,
-    fields: [
-      { name: 'every_ms', label: 'Every', initial: formatInterval(currentMs) },
-      { ...limitField, hint: 'Compressed data per second, or none.' },
-      { name: 'keep', label: 'Keep received points', placeholder: '6h,14d', isOptional: true },
-    ],
-    command: form =>
-      `shoal mirror set ${name}${form.isChanged('every_ms') ? form.flags({ every: 'every_ms' }) : ''}${form.flags({ limit: 'limit', keep: 'keep' })}`,
-    run: async (client, form) => {
-      const every_ms = form.parse('every_ms', parsePositiveDuration)
-      const limit = form.optional('limit', text => (text === 'none' ? 0 : parseRate(text)))
-      const keep = form.optional('keep', text => parseRetention(text, every_ms))
-      const body = {
-        every_ms: form.isChanged('every_ms') ? every_ms : undefined,
-        limit: limit ?? undefined,
-        keep: keep ?? undefined,
-      }
+    description: 'These settings apply only to this side. Change the interval on both.',
+    fields: {
+      every_ms: intervalField(every_ms),
+      limit: {
+        ...limitField,
+        flag: 'limit',
+        placeholder: 'no limit',
+        initial: limit === null ? '' : formatExactSize(limit),
+        parse: text => (text === '' || text === 'none' ? 0 : parseRate(text)),
+      },
+      keep: {
+        label: 'Keep received points',
+        flag: 'keep',
+        initial: formatRetention(keep),
+        parse: (text, form) => parseRetention(text, intervalIn(form)),
+      },
+    },
+    preview: async (_, changes) => (
+      <LessProtection
+        isRarer={(changes.every_ms ?? 0) > every_ms && mirror.role !== 'secondary'}
+        shortened={
+          mirror.role === 'secondary' && keepsLess(keep, changes.keep ?? keep) ? volumes : []
+        }
+      />
+    ),
+    command: (flags, form) =>
+      `shoal mirror set ${name}${flags}${releaseCommand(form, every_ms, volumes)}`,
+    save: async (client, changes) => {
+      const body = { ...changes, ...(changes.every_ms && { release: true }) }
       await client.call('mirror.set', { params: { name }, body })
       return `Changed mirror ${name}`
     },
-  }
+  })
 }
 
 /**
@@ -193,6 +225,7 @@ function promote({ name, partner, handed_over, lag_ms, role }: Mirror): Action {
   const isBehind = role === 'secondary' && lag_ms !== null
   const loss = isBehind ? ` The writes of the last ${formatDuration(lag_ms)} are missing here.` : ''
   return {
+    id: 'mirror.promote',
     label: 'Promote',
     title: `Promote mirror ${name}`,
     submitLabel: force ? 'Force promotion' : 'Promote',
@@ -212,6 +245,7 @@ function promote({ name, partner, handed_over, lag_ms, role }: Mirror): Action {
 
 function resync({ name, partner }: Mirror): Action {
   return {
+    id: 'mirror.resync',
     label: 'Resync',
     title: `Let mirror ${name} follow cluster ${partner}`,
     role: 'admin',
@@ -233,6 +267,7 @@ function deleteMirror({ name, role, last_point, volumes }: Mirror): Action {
       ? `The incomplete copies ${someOf(volumes)} are deleted.`
       : 'The volumes remain.'
   return {
+    id: 'mirror.delete',
     label: 'Delete',
     title: `Delete mirror ${name}`,
     submitLabel: 'Delete mirror',

@@ -8,6 +8,7 @@ const nvmeHostsField = { ...hostsField, placeholder: 'db1,db2', hint: 'Each need
 /** Returns the console's action for `shoal export create --nvme`. */
 export function createNvmeExport(volume: string): Action {
   return {
+    id: 'nvme.create',
     label: 'Export over NVMe',
     title: `Export ${volume} over NVMe`,
     submitLabel: 'Export',
@@ -30,6 +31,7 @@ export function createNvmeExport(volume: string): Action {
 /** Returns the console's action for `shoal export set --host`. */
 export function allowNvmeHosts(name: string): Action {
   return {
+    id: 'nvme.allow',
     label: 'Allow host',
     title: `Give hosts access to ${name}`,
     submitLabel: 'Allow',
@@ -47,6 +49,7 @@ export function allowNvmeHosts(name: string): Action {
 /** Returns the console's action for `shoal export set --remove-host`. */
 export function removeNvmeHost(name: string, host: string): Action {
   return {
+    id: 'nvme.revoke',
     label: 'Remove',
     title: `End the access of ${host} to ${name}`,
     role: 'operator',

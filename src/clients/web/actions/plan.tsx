@@ -12,14 +12,22 @@ export type Change = Contract['placement.plan']['body']['change']
 /** The copy rate per disk that the time estimate assumes, as on the command line. */
 const bytes_per_second = 100 * 2 ** 20
 
-/** Shows what `change` would do. `emptied` is the number of replicas that should all move, and `peer` the one that has a path. */
+interface PlanOptions {
+  /** The number of replicas that should all move. */
+  emptied?: number
+  /** The peer that has the path which the change names. */
+  peer?: string
+  allow_short?: boolean
+}
+
+/** Shows what `change` would do. */
 export async function previewPlan(
   client: ConsoleClient,
   change: Change,
-  emptied = 0,
-  peer?: string,
+  options: PlanOptions = {},
 ) {
-  const body = { change, bytes_per_second }
+  const { emptied = 0, peer, allow_short } = options
+  const body = { change, bytes_per_second, allow_short }
   const plan = await client.call('placement.plan', { ...(peer && { peer }), body })
   return <Plan plan={plan} emptied={emptied} />
 }

@@ -5,6 +5,7 @@ import { copiesOfRule, parseClassRule } from '../../../common/media.ts'
 import { checkName } from '../../../common/names.ts'
 import { Facts } from '../components/ui.tsx'
 import { type Action, type Field, type Form, parseCount } from '../data/action.ts'
+import { editAction } from '../data/edit.ts'
 import { previewPlan } from './plan.tsx'
 
 type Policy = Reply<'policy.list'>[number]
@@ -12,26 +13,44 @@ type Policy = Reply<'policy.list'>[number]
 /** The levels of failure domains, from the narrowest to the widest. */
 const domains = ['disk', 'peer', 'rack', 'zone'] as const
 
-function placementFields(domain: string, diskClass: string | null): Field[] {
-  const hint = 'No two replicas or shards of a block share one.'
-  return [
-    { name: 'failure_domain', label: 'Failure domain', options: domains, initial: domain, hint },
-    {
-      name: 'class',
-      label: 'Disk class',
-      placeholder: 'any',
-      initial: diskClass ?? '',
-      isOptional: true,
-      hint: 'One of nvme, ssd, flash and hdd, or replicas per class, such as flash:1,hdd:2.',
-    },
-  ]
+const domainField: Field = {
+  name: 'failure_domain',
+  label: 'Failure domain',
+  options: domains,
+  initial: defaults.failureDomain,
+  hint: 'No two replicas or shards of a block share one.',
 }
 
-function placementOf(form: Form) {
-  return {
-    failure_domain: domains.find(one => one === form.text('failure_domain'))!,
-    class: form.optional('class', parseClassRule),
-  }
+const classField: Field = {
+  name: 'class',
+  label: 'Disk class',
+  placeholder: 'any',
+  isOptional: true,
+  hint: 'One of nvme, ssd, flash and hdd, or replicas per class, such as flash:1,hdd:2.',
+}
+
+const allowShortField = {
+  name: 'allow_short',
+  flag: 'allow-short',
+  label: 'Accept fewer replicas or shards for now',
+  type: 'checkbox',
+} as const
+
+/** The change of a policy that leaves everything as it is. */
+const noPolicyChange = {
+  ...{ name: null, copies: null, min_in_sync: null, failure_domain: null, class: null },
+  ...{ reads: null, max_per: null, labels: null, localize: null },
+}
+
+interface PolicyChanges {
+  copies?: number
+  min_in_sync?: number
+  failure_domain?: (typeof domains)[number]
+  class?: string
+}
+
+function parseDomain(text: string): (typeof domains)[number] {
+  return domains.find(one => one === text)!
 }
 
 /** Returns the console's action for `shoal policy create`. */
@@ -42,7 +61,9 @@ export function createPolicy(): Action {
       name: form.parse('name', text => checkName('policy', text)),
       copies: isCoded(form) ? null : form.parse('copies', parseCount),
       ec: isCoded(form) ? form.text('copies') : null,
-      ...placementOf(form),
+      failure_domain: parseDomain(form.text('failure_domain')),
+      class: form.optional('class', parseClassRule),
+      allow_short: form.isSet('allow_short'),
       min_in_sync: null,
       pg_count: null,
       dry_run,
@@ -50,6 +71,7 @@ export function createPolicy(): Action {
   })
   const hint = 'A number of replicas, such as 3, or an erasure code, such as 4+2.'
   return {
+    id: 'policy.create',
     label: 'Create policy',
     title: 'Create a policy',
     submitLabel: 'Create',
@@ -57,16 +79,18 @@ export function createPolicy(): Action {
     fields: [
       { name: 'name', label: 'Name', placeholder: 'fast' },
       { name: 'copies', label: 'Redundancy', initial: String(defaults.copies), hint },
-      ...placementFields(defaults.failureDomain, null),
+      domainField,
+      classField,
+      allowShortField,
     ],
     preview: async (client, form) => {
       const { body } = request(form, true)
       const { redundancy, pg_count } = await client.call('policy.create', { body })
-      const { dry_run: _, ...definition } = body
+      const { dry_run: _, allow_short, ...definition } = body
       return (
         <>
           <Facts facts={{ Scheme: redundancy, Groups: pg_count }} />
-          {await previewPlan(client, { type: 'policy_create', definition })}
+          {await previewPlan(client, { type: 'policy_create', definition }, { allow_short })}
         </>
       )
     },
@@ -75,6 +99,7 @@ export function createPolicy(): Action {
         [isCoded(form) ? 'ec' : 'replicas']: 'copies',
         domain: 'failure_domain',
         class: 'class',
+        'allow-short': 'allow_short',
       }
       return `shoal policy create ${form.word('name')}${form.flags(flags)}`
     },
@@ -89,58 +114,56 @@ export function createPolicy(): Action {
  */
 export function editPolicy(policy: Policy): Action {
   const { name, copies } = policy
-  const changeOf = (form: Form) => {
-    const placement = placementOf(form)
-    const wanted = form.optional('copies', parseCount)
-    const change = {
-      ...{ name: null, reads: null, max_per: null, labels: null, localize: null },
-      // Stating the current number would stop it from growing with the peers.
-      copies: wanted === copies ? null : wanted,
-      min_in_sync: form.optional('min_in_sync', parseCount),
-      failure_domain: form.isChanged('failure_domain') ? placement.failure_domain : null,
-      // The count of an unchanged class follows the replicas.
-      class: placement.class === policy.class ? null : (placement.class ?? 'any'),
-    }
-    return { type: 'policy_set', policy: name, change } as const
-  }
+  const changeOf = (changes: PolicyChanges) =>
+    ({ type: 'policy_set', policy: name, change: { ...noPolicyChange, ...changes } }) as const
   const rank = (domain: string) => (domains as readonly string[]).indexOf(domain)
   const isWeaker = (form: Form) =>
     hasFewerCounts(form.text('class'), policy.width) ||
     Number(form.text('copies') || Infinity) < policy.width ||
     Number(form.text('min_in_sync') || Infinity) < policy.min_in_sync ||
     rank(form.text('failure_domain')) < rank(policy.failure_domain)
-  return {
+  const replicas = {
+    label: 'Replicas',
+    flag: 'replicas',
+    initial: String(copies),
+    parse: parseCount,
+  }
+  return editAction<PolicyChanges>({
+    id: 'policy.edit',
     label: 'Edit',
     title: `Edit policy ${name}`,
     submitLabel: 'Apply',
     role: 'admin',
-    fields: [
-      ...(copies === null ? [] : [{ name: 'copies', label: 'Replicas', initial: String(copies) }]),
-      {
-        name: 'min_in_sync',
-        label: 'Writes need',
+    fields: {
+      ...(copies !== null && { copies: replicas }),
+      min_in_sync: {
+        ...{ label: 'Writes need', flag: 'min-in-sync', isOptional: true, parse: parseCount },
         placeholder: String(policy.min_in_sync),
-        isOptional: true,
       },
-      ...placementFields(policy.failure_domain, policy.class),
-    ],
-    preview: async (client, form) => previewPlan(client, changeOf(form)),
-    confirm: form => (isWeaker(form) ? name : null),
-    command: form => {
-      const count = form.text('copies') === String(copies) ? '' : form.flags({ replicas: 'copies' })
-      const domain = form.isChanged('failure_domain')
-        ? form.flags({ domain: 'failure_domain' })
-        : ''
-      const others = form.flags({ 'min-in-sync': 'min_in_sync' }) + domain
-      const isSameClass = form.text('class') === (policy.class ?? '')
-      const rule = isSameClass ? '' : form.flags({ class: 'class' }) || ' --class any'
-      return `shoal policy set ${name}${count}${others}${rule}`
+      failure_domain: {
+        ...domainField,
+        flag: 'domain',
+        initial: policy.failure_domain,
+        parse: parseDomain,
+      },
+      class: {
+        ...classField,
+        flag: 'class',
+        initial: policy.class ?? '',
+        parse: text => (text && parseClassRule(text)) || 'any',
+        word: text => text || 'any',
+      },
     },
-    run: async (client, form) => {
-      await client.call('placement.change', { body: { change: changeOf(form) } })
+    consents: [allowShortField],
+    preview: (client, changes, { allow_short }) =>
+      previewPlan(client, changeOf(changes), { allow_short }),
+    confirm: form => (isWeaker(form) ? name : null),
+    command: flags => `shoal policy set ${name}${flags}`,
+    save: async (client, changes, { allow_short }) => {
+      await client.call('placement.change', { body: { change: changeOf(changes), allow_short } })
       return `Changed policy ${name}`
     },
-  }
+  })
 }
 
 function hasFewerCounts(rule: string, replicas: number): boolean {
@@ -155,6 +178,7 @@ function hasFewerCounts(rule: string, replicas: number): boolean {
 /** Returns the console's action for `shoal policy delete`. */
 export function deletePolicy({ name }: Policy): Action {
   return {
+    id: 'policy.delete',
     label: 'Delete',
     title: `Delete policy ${name}`,
     submitLabel: 'Delete policy',

@@ -4,128 +4,125 @@ import { formatInterval } from '../../../common/duration.ts'
 import { checkName } from '../../../common/names.ts'
 import { type ProjectLimitValues, projectLimits } from '../../../common/project-limits.ts'
 import { formatExactSize } from '../../../common/units.ts'
-import type { Action, Field, Form } from '../data/action.ts'
+import type { Action } from '../data/action.ts'
+import { type Edit, editAction } from '../data/edit.ts'
 
 type Project = Reply<'project.create'>
 
 const usedHint = 'Above it, nothing can be created or enlarged. No write fails.'
 
-const ioFields = [
-  ['iops_max', 'Requests per second of a volume', String],
-  ['bandwidth_max', 'Bytes per second of a volume', formatExactSize],
-  ['read_iops_max', 'Reads per second', String],
-  ['read_bandwidth_max', 'Bytes read per second', formatExactSize],
-  ['write_iops_max', 'Writes per second', String],
-  ['write_bandwidth_max', 'Bytes written per second', formatExactSize],
-  ['burst_ms', 'Burst', formatInterval],
-] as const
+type Limits = ProjectLimitValues & { policies?: string[] | null; images?: string[] }
+
+/** The label of each numeric limit, and the format of its value. */
+const captions: Record<keyof ProjectLimitValues, [string, (value: number) => string]> = {
+  size_max: ['Sum of sizes', formatExactSize],
+  used_max: ['Used space', formatExactSize],
+  volumes_max: ['Volumes', String],
+  snapshots_max: ['Snapshots', String],
+  lock_max_ms: ['Longest lock', ms => (ms === 0 ? '0s' : formatInterval(ms))],
+  iops_max: ['Requests per second of a volume', String],
+  bandwidth_max: ['Bytes per second of a volume', formatExactSize],
+  read_iops_max: ['Reads per second', String],
+  read_bandwidth_max: ['Bytes read per second', formatExactSize],
+  write_iops_max: ['Writes per second', String],
+  write_bandwidth_max: ['Bytes written per second', formatExactSize],
+  burst_ms: ['Burst', formatInterval],
+}
+
+const splitNames = (text: string) => text.split(/[\s,]+/).filter(Boolean)
 
 /** Returns the form fields for the limits of a project. An empty field stands for no limit. */
-function limitFields(project?: Project): Field[] {
-  const text = (value: number | null | undefined, format: (value: number) => string) =>
-    value === null || value === undefined ? '' : format(value)
-  const lock = (ms: number) => (ms === 0 ? '0s' : formatInterval(ms))
-  const fields: Field[] = [
-    { name: 'size_max', label: 'Sum of sizes', initial: text(project?.size_max, formatExactSize) },
-    {
-      name: 'used_max',
-      label: 'Used space',
-      initial: text(project?.used_max, formatExactSize),
-      hint: usedHint,
+function limitFields(project?: Project): Edit<Limits>['fields'] {
+  const unlimited = { placeholder: 'no limit', isOptional: true }
+  const fields: Edit<Limits>['fields'] = {}
+  for (const { field, flag, parse } of projectLimits) {
+    const [label, format] = captions[field]
+    const value = project?.[field] ?? null
+    fields[field] = {
+      ...{ label, flag, ...unlimited, hint: field === 'used_max' ? usedHint : undefined },
+      initial: value === null ? '' : format(value),
+      parse: text => (text === '' || text === 'none' ? null : parse(text)),
+    }
+  }
+  return {
+    ...fields,
+    policies: {
+      ...{ label: 'Policies', flag: 'policy', ...unlimited },
+      initial: project?.policies?.join(', '),
+      parse: text => (text === '' ? null : splitNames(text)),
+      word: text => splitNames(text).join() || 'any',
     },
-    { name: 'volumes_max', label: 'Volumes', initial: text(project?.volumes_max, String) },
-    { name: 'snapshots_max', label: 'Snapshots', initial: text(project?.snapshots_max, String) },
-    { name: 'lock_max_ms', label: 'Longest lock', initial: text(project?.lock_max_ms, lock) },
-    ...ioFields.map(([name, label, format]) => ({
-      name,
-      label,
-      initial: text(project?.[name], format),
-    })),
-    { name: 'policies', label: 'Policies', initial: project?.policies?.join(', ') ?? '' },
-  ]
-  const images: Field = {
-    name: 'images',
-    label: 'May clone',
-    initial: project?.images.join(', ') ?? '',
-    hint: 'Snapshots outside the project. A volume stands for all of its snapshots.',
-    isOptional: true,
-  }
-  return [...fields.map(field => ({ ...field, placeholder: 'no limit', isOptional: true })), images]
-}
-
-/** Returns the limits that the operator has changed. Null removes one. */
-function limitsOf(form: Form) {
-  const values: ProjectLimitValues = {}
-  for (const { field, parse } of projectLimits)
-    if (form.isChanged(field)) values[field] = form.optional(field, parse)
-  const policies = form.isSet('policies') ? form.list('policies') : null
-  return {
-    ...values,
-    ...(form.isChanged('policies') && { policies }),
-    ...(form.isChanged('images') && { images: form.list('images') }),
+    images: {
+      ...{ label: 'May clone', flag: 'image', isOptional: true },
+      initial: project?.images.join(', '),
+      hint: 'Snapshots outside the project. A volume stands for all of its snapshots.',
+      parse: splitNames,
+      word: text => splitNames(text).join() || 'none',
+    },
   }
 }
 
-/** Returns the command-line flags that make the same changes. */
-function limitFlags(form: Form): string {
-  const numbers = projectLimits
-    .filter(({ field }) => form.isChanged(field))
-    .map(({ field, flag }) => ` --${flag} ${form.isSet(field) ? form.word(field) : 'none'}`)
-  const policies = ` --policy ${form.list('policies').join() || 'any'}`
-  const images = ` --image ${form.list('images').join() || 'none'}`
-  return (
-    numbers.join('') +
-    (form.isChanged('policies') ? policies : '') +
-    (form.isChanged('images') ? images : '')
-  )
-}
-
-/** Returns the console's action for `shoal project create`. */
+/** Returns the console's action for `shoal project create`. It is an edit of a project without settings. */
 export function createProject(): Action {
-  const hint = 'The volumes whose names begin with it belong to the project.'
-  return {
+  return editAction<Limits & { name: string; prefix?: string }>({
+    id: 'project.create',
     label: 'Create project',
     title: 'Create a project',
     submitLabel: 'Create',
     role: 'admin',
-    fields: [
-      { name: 'name', label: 'Name', placeholder: 'lab' },
-      { name: 'prefix', label: 'Prefix', placeholder: 'NAME-', hint, isOptional: true },
+    fields: {
+      name: {
+        label: 'Name',
+        flag: null,
+        placeholder: 'lab',
+        parse: text => checkName('project', text),
+      },
+      prefix: {
+        ...{ label: 'Prefix', flag: 'prefix', placeholder: 'NAME-', isOptional: true },
+        hint: 'The volumes whose names begin with it belong to the project.',
+        parse: text => checkName('prefix', text),
+      },
       ...limitFields(),
-    ],
-    command: form =>
-      `shoal project create ${form.word('name')}${form.flags({ prefix: 'prefix' })}${limitFlags(form)}`,
-    run: async (client, form) => {
-      const name = form.parse('name', text => checkName('project', text))
-      const prefix = form.optional('prefix', text => checkName('prefix', text))
-      await client.call('project.create', { body: { name, prefix, ...limitsOf(form) } })
-      return `Created project ${name}`
     },
-  }
+    consents: [
+      {
+        name: 'adopt',
+        flag: 'adopt',
+        label: 'Take over what a deleted project has left behind',
+        type: 'checkbox',
+      },
+    ],
+    command: (flags, form) => `shoal project create ${form.word('name')}${flags}`,
+    save: async (client, { prefix = null, ...settings }, { adopt }) => {
+      await client.call('project.create', { body: { ...settings, prefix, adopt } })
+      return `Created project ${settings.name}`
+    },
+  })
 }
 
 /** Returns the console's action for `shoal project set`. */
 export function editProject(project: Project): Action {
   const { name } = project
-  return {
+  return editAction<Limits>({
+    id: 'project.edit',
     label: 'Limits',
     title: `Change the limits of ${name}`,
-    submitLabel: 'Save',
     role: 'admin',
     description: 'A limit below the current use deletes nothing. The recycle bin counts.',
     fields: limitFields(project),
-    command: form => `shoal project set ${name}${limitFlags(form)}`,
-    run: async (client, form) => {
-      await client.call('project.set', { params: { name }, body: limitsOf(form) })
+    command: flags => `shoal project set ${name}${flags}`,
+    save: async (client, body) => {
+      await client.call('project.set', { params: { name }, body })
       return `Changed the limits of ${name}`
     },
-  }
+  })
 }
 
 /** Returns the console's action for `shoal project suspend`, or for `resume` if the project is suspended. */
 export function toggleSuspension({ name, suspended }: Project): Action {
   const label = suspended ? 'Resume' : 'Suspend'
   return {
+    id: suspended ? 'project.resume' : 'project.suspend',
     label,
     title: `${label} project ${name}`,
     role: 'admin',
@@ -146,6 +143,7 @@ export function toggleSuspension({ name, suspended }: Project): Action {
 export function deleteProject({ name }: Project): Action {
   let shownPlan: string | undefined
   return {
+    id: 'project.delete',
     label: 'Delete',
     title: `Delete project ${name}`,
     role: 'admin',

@@ -59,6 +59,7 @@ export function toggleService(service: Service): Action {
   const enabled = service.state === 'disabled'
   const label = enabled ? 'Enable' : 'Disable'
   return {
+    id: enabled ? 'service.enable' : 'service.disable',
     label,
     title: `${label} ${volume}`,
     role: 'operator',
@@ -90,6 +91,7 @@ export function toggleSupervision({
     client.call('service.set', { params: { name }, body: { ...noChange, unsupervised_ms } })
   if (unsupervised_until !== null) {
     return {
+      id: 'service.supervise',
       label: 'Supervise',
       title: `Supervise ${name} again`,
       role: 'operator',
@@ -99,6 +101,7 @@ export function toggleSupervision({
     }
   }
   return {
+    id: 'service.unsupervise',
     label: 'Suspend supervision',
     title: `Suspend the supervision of ${name}`,
     role: 'operator',
@@ -119,6 +122,7 @@ export function toggleSupervision({
 export function rehearseService({ name, state, peers }: Reply<'service.show'>): Action | null {
   if (state !== 'serving' || !peers.some(one => one.state === 'standby')) return null
   return {
+    id: 'service.rehearse',
     label: 'Rehearse',
     title: `Move ${name} to each standby and back`,
     role: 'operator',
@@ -139,6 +143,7 @@ export function rehearseService({ name, state, peers }: Reply<'service.show'>): 
 /** Returns the console's action that moves a service to `peer`, like `--serve-on`. */
 export function moveService(service: Service, peer: string): Action {
   return {
+    id: 'service.move',
     label: 'Serve here',
     title: `Move ${nameOf(service)} to ${peer}`,
     submitLabel: 'Move',
@@ -169,6 +174,7 @@ export function addServicePeer(service: Service, { peers }: Reply<'status.show'>
     .map(one => one.name)
   if (options.length === 0) return null
   return {
+    id: 'service.add_peer',
     label: 'Add peer',
     title: `Let another peer serve ${nameOf(service)}`,
     role: 'operator',
@@ -184,6 +190,7 @@ export function addServicePeer(service: Service, { peers }: Reply<'status.show'>
 /** Returns the console's action that removes `peer` from a service. */
 export function removeServicePeer(service: Service, peer: string): Action {
   return {
+    id: 'service.remove_peer',
     label: 'Remove',
     title: `Remove ${peer} from the peers of ${nameOf(service)}`,
     role: 'operator',

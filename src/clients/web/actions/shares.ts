@@ -2,9 +2,10 @@
 import type { Reply } from '../../../api/contract.ts'
 import { checkName, checkNewVolumeName } from '../../../common/names.ts'
 import { parseSize } from '../../../common/units.ts'
-import { type Action, checked, type Field, type Form } from '../data/action.ts'
+import type { Action, Field, Form } from '../data/action.ts'
+import type { Choices } from '../data/choices.ts'
+import { editAction, switchField } from '../data/edit.ts'
 import { forceField, noShareChange } from './services.ts'
-import { policyNames } from './volumes.tsx'
 
 type Share = Reply<'share.show'>
 
@@ -12,12 +13,13 @@ const networksField: Field = { name: 'networks', label: 'Networks', placeholder:
 const readOnlyField: Field = { name: 'read_only', label: 'Read-only', type: 'checkbox' }
 
 /** Returns the console's action for `shoal share create`. */
-export function createShare(status: Reply<'status.show'>): Action {
+export function createShare({ policies }: Choices): Action {
   const addressHint = "An unused address in the peers' network, with its prefix length."
   const sizeHint = 'Without a size, the existing volume of that name is shared.'
   const volumeFlags = (form: Form) =>
     form.isSet('size') ? form.flags({ size: 'size', policy: 'policy' }) : ''
   return {
+    id: 'share.create',
     label: 'Create share',
     title: 'Create a share',
     submitLabel: 'Create',
@@ -28,7 +30,7 @@ export function createShare(status: Reply<'status.show'>): Action {
       { name: 'address', label: 'Address', placeholder: '10.0.0.50/24', hint: addressHint },
       { ...networksField, hint: 'Their clients may read and write.' },
       { name: 'size', label: 'Size', initial: '100GiB', hint: sizeHint, isOptional: true },
-      { name: 'policy', label: 'Policy', options: policyNames(status) },
+      { name: 'policy', label: 'Policy', options: policies },
     ],
     command: form =>
       `shoal share create ${form.word('name')} --${form.text('protocol')} --address ${form.word('address')} --allow ${form.word('networks')}${volumeFlags(form)}`,
@@ -54,6 +56,7 @@ export function createShare(status: Reply<'status.show'>): Action {
 /** Returns the console's action for `shoal share delete`. */
 export function deleteShare(name: string): Action {
   return {
+    id: 'share.delete',
     label: 'Delete',
     title: `Delete share ${name}`,
     submitLabel: 'Delete share',
@@ -74,6 +77,7 @@ export function deleteShare(name: string): Action {
 export function allowNetworks({ volume: name, protocol }: Share): Action {
   const isReadOnly = (form: Form) => form.isSet('read_only')
   return {
+    id: 'share.allow',
     label: 'Allow network',
     title: `Give networks access to ${name}`,
     submitLabel: 'Allow',
@@ -94,6 +98,7 @@ export function allowNetworks({ volume: name, protocol }: Share): Action {
 /** Returns the console's action for `shoal share set --remove-network`. */
 export function removeNetwork(name: string, network: string): Action {
   return {
+    id: 'share.revoke',
     label: 'Remove',
     title: `End the access of ${network} to ${name}`,
     role: 'operator',
@@ -109,40 +114,35 @@ export function removeNetwork(name: string, network: string): Action {
 
 /** Returns the console's action for `shoal share set --root-squash --privileged-ports`. */
 export function editNfsOptions({ volume: name, root_squash, privileged_ports }: Share): Action {
-  const box = (field: string, label: string, isOn: boolean): Field => ({
-    name: field,
-    label,
-    type: 'checkbox',
-    initial: isOn ? checked : '',
-  })
-  const flag = (form: Form, field: string) =>
-    form.isChanged(field) ? ` --${form.isSet(field) ? '' : 'no-'}${field.replace('_', '-')}` : ''
-  const changeOf = (form: Form, field: string) => (form.isChanged(field) ? form.isSet(field) : null)
-  return {
+  return editAction<{ root_squash?: boolean; privileged_ports?: boolean }>({
+    id: 'share.edit',
     label: 'Edit',
     title: `Change the options of ${name}`,
-    submitLabel: 'Save',
     role: 'operator',
-    fields: [
-      box('root_squash', 'Treat the root user of a client as nobody', root_squash),
-      box('privileged_ports', 'Refuse source ports that need no root', privileged_ports),
-    ],
-    command: form =>
-      `shoal share set ${name}${flag(form, 'root_squash')}${flag(form, 'privileged_ports')}`,
-    run: async (client, form) => {
-      const options = {
-        root_squash: changeOf(form, 'root_squash'),
-        privileged_ports: changeOf(form, 'privileged_ports') ?? undefined,
-      }
-      await client.call('share.set', { params: { name }, body: { ...noShareChange, ...options } })
+    fields: {
+      root_squash: switchField(
+        'Treat the root user of a client as nobody',
+        'root-squash',
+        root_squash,
+      ),
+      privileged_ports: switchField(
+        'Refuse source ports that need no root',
+        'privileged-ports',
+        privileged_ports,
+      ),
+    },
+    command: flags => `shoal share set ${name}${flags}`,
+    save: async (client, changes) => {
+      await client.call('share.set', { params: { name }, body: { ...noShareChange, ...changes } })
       return `Changed the options of ${name}`
     },
-  }
+  })
 }
 
 /** Returns the console's action for `shoal share user set`. */
 export function setUser(name: string): Action {
   return {
+    id: 'share.set_user',
     label: 'Set user',
     title: `Add a user to ${name}, or replace one`,
     role: 'operator',
@@ -162,6 +162,7 @@ export function setUser(name: string): Action {
 /** Returns the console's action for `shoal share user remove`. */
 export function removeUser(name: string, user: string): Action {
   return {
+    id: 'share.remove_user',
     label: 'Remove',
     title: `Remove user ${user} from ${name}`,
     role: 'operator',
@@ -178,6 +179,7 @@ export function removeUser(name: string, user: string): Action {
 /** Returns the console's action for `shoal share check`. */
 export function checkShare(name: string): Action {
   return {
+    id: 'share.check',
     label: 'Check',
     title: `Check the file system of ${name}`,
     role: 'operator',
@@ -202,6 +204,7 @@ export function checkShare(name: string): Action {
 /** Returns the console's action for `shoal share trim`. */
 export function trimShare(name: string): Action {
   return {
+    id: 'share.trim',
     label: 'Trim',
     title: `Trim ${name}`,
     role: 'operator',

@@ -7,9 +7,10 @@ import { parseRetention } from '../../../common/retention.ts'
 import { Callout } from '../components/ui.tsx'
 import type { Action, Field, Form } from '../data/action.ts'
 import type { ConsoleClient } from '../data/client.ts'
+import { editAction } from '../data/edit.ts'
 import { show, showTime, someOf } from '../data/text.ts'
-import { keepField, keepOf } from './branches.tsx'
-import { withTimeOfDay } from './timed-schedules.ts'
+import { describeExpiry, keepField, keepOf, lifetimeField } from './branches.tsx'
+import { withTimeOfDay } from './schedules.tsx'
 import { exactly, volumesText } from './volumes.tsx'
 
 type Snapshot = Reply<'volume.snapshots'>['snapshots'][number]
@@ -28,6 +29,7 @@ const lockField: Field = {
  */
 export function takeSnapshots(volumes: string[]): Action {
   return {
+    id: 'snapshot.create',
     label: 'Take snapshot',
     title: `Take a snapshot of ${volumesText(volumes)}`,
     submitLabel: 'Create',
@@ -61,12 +63,13 @@ export function takeSnapshots(volumes: string[]): Action {
 export function cloneSnapshot(snapshot: Snapshot): Action {
   const { name } = snapshot
   return {
+    id: 'snapshot.clone',
     label: 'Clone',
     title: `Clone ${name}`,
     submitLabel: 'Create',
     role: 'operator',
     description: 'A clone is writable at once, and uses space only for its changes.',
-    fields: [{ name: 'name', label: 'Name of the new volume' }, keepField],
+    fields: [{ name: 'name', label: 'Name of the new volume', isNewVolume: true }, keepField],
     command: form =>
       `shoal volume clone ${name} ${form.word('name')}${form.flags({ keep: 'keep_ms' })}`,
     run: async (client, form) => {
@@ -93,6 +96,7 @@ export function rollBack({ id, name, volume, created_at }: Snapshot): Action {
   /** The snapshots that the last preview has shown. */
   let shown = [name]
   return {
+    id: 'snapshot.rollback',
     label: 'Roll back',
     title: `Roll back to ${name}`,
     role: 'operator',
@@ -133,47 +137,43 @@ export function rollBack({ id, name, volume, created_at }: Snapshot): Action {
 }
 
 /** Returns the console's action for `shoal snapshot set`. */
-export function editSnapshot({ id, name }: Snapshot): Action {
-  return {
+export function editSnapshot({ id, name, expires_at }: Snapshot): Action {
+  return editAction<{ keep_ms?: number | null; lock_ms?: number }>({
+    id: 'snapshot.edit',
     label: 'Keep',
     title: `Change how long ${name} is kept`,
-    submitLabel: 'Save',
     role: 'operator',
-    description: 'Both times count from now. An empty field changes nothing.',
-    fields: [
-      { name: 'keep_ms', label: 'Delete after', placeholder: '7d, or none', isOptional: true },
-      lockField,
-    ],
-    command: form =>
-      `shoal snapshot set ${name}${form.flags({ keep: 'keep_ms', 'lock-for': 'lock_ms' })}`,
-    run: async (client, form) => {
-      const body = {
-        snapshots: [name],
-        keep_ms: form.text('keep_ms') === 'none' ? null : keepOf(form),
-        lock_ms: form.optional('lock_ms', parsePositiveDuration) ?? undefined,
-      }
-      await client.call('snapshot.set', { ifId: id, body })
+    description: `${describeExpiry(expires_at)} Both times count from now. An empty field changes nothing.`,
+    fields: {
+      keep_ms: lifetimeField('Delete after'),
+      lock_ms: { ...lockField, flag: 'lock-for', parse: parsePositiveDuration },
+    },
+    command: flags => `shoal snapshot set ${name}${flags}`,
+    save: async (client, changes) => {
+      await client.call('snapshot.set', { ifId: id, body: { snapshots: [name], ...changes } })
       return `Changed snapshot ${name}`
     },
-  }
+  })
 }
 
 /** Returns the console's action for `shoal snapshot set --name`. */
 export function renameSnapshot(snapshot: Snapshot): Action {
   const { name } = snapshot
-  return {
+  const parse = (text: string) => checkName('snapshot', text)
+  return editAction<{ name: string }>({
+    id: 'snapshot.rename',
     label: 'Rename',
     title: `Rename ${name}`,
+    submitLabel: 'Rename',
     role: 'operator',
     description: 'If a schedule has taken the snapshot, it no longer deletes it.',
-    fields: [{ name: 'name', label: 'New name', initial: name.split('@')[1]! }],
-    command: form => `shoal snapshot set ${name} --name ${form.word('name')}`,
-    run: async (client, form) => {
-      const body = { name: form.parse('name', text => checkName('snapshot', text)) }
+    fields: { name: { label: 'New name', flag: 'name', initial: name.split('@')[1]!, parse } },
+    command: flags => `shoal snapshot set ${name}${flags}`,
+    save: async (client, body) => {
       const renamed = await client.call('snapshot.rename', { ...exactly(snapshot), body })
       return `Renamed ${name} to ${renamed.name}`
     },
-  }
+  })
 }
 
 /** Returns the console's action for `shoal snapshot delete`. */
@@ -183,6 +183,7 @@ export function deleteSnapshot({ id, name, clone_count }: Snapshot): Action {
     ifId: id,
   })
   return {
+    id: 'snapshot.delete',
     label: 'Delete',
     title: `Delete ${name}`,
     submitLabel: 'Delete snapshot',
@@ -215,6 +216,7 @@ export function addSchedule(name: string): Action {
   const hint =
     '24h,7d,4w keeps all of the last 24 hours, one a day for 7 days, and one a week for 4 weeks.'
   const action: Action = {
+    id: 'schedule.add',
     label: 'Add schedule',
     title: `Take snapshots of ${name} periodically`,
     role: 'operator',
@@ -222,13 +224,19 @@ export function addSchedule(name: string): Action {
       { name: 'every_ms', label: 'Every', initial: '1h' },
       { name: 'keep', label: 'Keep', initial: '24h,7d,4w', hint },
       lockField,
+      { name: 'replace', label: 'Replace the schedule of this interval', type: 'checkbox' },
     ],
     command: form =>
       `shoal schedule add --volume ${name} --every ${form.word('every_ms')} --keep ${form.word('keep')}${form.flags({ 'lock-for': 'lock_ms' })}`,
     run: async (client, form) => {
       const every_ms = form.parse('every_ms', parsePositiveDuration)
       const keep = form.parse('keep', text => parseRetention(text, every_ms))
-      const body = { every_ms, keep, lock_ms: form.optional('lock_ms', parsePositiveDuration) }
+      const body = {
+        every_ms,
+        keep,
+        lock_ms: form.optional('lock_ms', parsePositiveDuration),
+        replace: form.isSet('replace'),
+      }
       await client.call('schedule.add', { params: { name }, body })
       return `Added a schedule to ${name}`
     },
@@ -240,6 +248,7 @@ export function addSchedule(name: string): Action {
 /** Returns the console's action for `shoal schedule remove`. */
 export function removeSchedule({ volume: name, every_ms }: Reply<'schedule.add'>): Action {
   return {
+    id: 'schedule.remove',
     label: 'Remove',
     title: `Stop taking a snapshot of ${name} every ${formatInterval(every_ms)}`,
     submitLabel: 'Remove schedule',

@@ -7,12 +7,12 @@ import { describeOversize } from '../../../common/pool-size.ts'
 import { parseSize } from '../../../common/units.ts'
 import { Callout, Facts } from '../components/ui.tsx'
 import { type Action, type Field, type Form, forEachName } from '../data/action.ts'
+import type { Choices } from '../data/choices.ts'
 import type { ConsoleClient } from '../data/client.ts'
 import { lastAddressOf } from '../data/route.ts'
 import { counted, show, someOf } from '../data/text.ts'
 
 type Volume = Reply<'volume.show'>
-type Status = Reply<'status.show'>
 type Identified = Pick<Volume, 'name' | 'id'>
 
 /**
@@ -40,17 +40,8 @@ function forEachVolume(
 
 const sizeHint = 'A number with a unit, such as 512MiB, 10GiB or 2TiB.'
 
-/** Returns the policies' names with the default one first, which `volume create` makes if need be. */
-export function policyNames({ capacity: { policies } }: Status): string[] {
-  const names = policies.map(policy => policy.name)
-  const others = names.filter(name => name !== defaults.policyName)
-  return names.length > 0 && others.length === names.length
-    ? names
-    : [defaults.policyName, ...others]
-}
-
 /** The choice among the peers that are running. */
-export function peerField({ peers }: Status): Field {
+export function peerField({ peers }: Pick<Choices, 'peers'>): Field {
   const options = peers.filter(peer => !['down', 'out'].includes(peer.state)).map(one => one.name)
   return { name: 'peer', label: 'Peer', options }
 }
@@ -64,6 +55,13 @@ export const limitField: Field = {
   isOptional: true,
 }
 
+/** The consent to a copy that is less protected than its volume. */
+export const decryptField: Field = {
+  name: 'decrypt',
+  label: 'Accept an unencrypted copy of an encrypted volume',
+  type: 'checkbox',
+}
+
 /** Parses `100MiB` or `100MiB/s` into bytes per second. @throws ShoalError `usage`. */
 export function parseRate(text: string): number {
   return parseSize(text.replace(/\/s$/, ''))
@@ -74,16 +72,17 @@ export function volumesText(names: readonly string[]): string {
   return names.length === 1 ? names[0]! : counted(names.length, 'volume')
 }
 
-/** Returns the console's action for `shoal volume create`. The name must begin with `prefix`. */
-export function createVolume(policies: string[], prefix = ''): Action {
+/** Returns the console's action for `shoal volume create`. */
+export function createVolume({ policies }: Choices): Action {
   return {
+    id: 'volume.create',
     label: 'Create volume',
     title: 'Create a volume',
     submitLabel: 'Create',
     role: 'operator',
     description: 'A volume uses space only for the data that has been written to it.',
     fields: [
-      { name: 'name', label: 'Name', placeholder: 'db0', initial: prefix },
+      { name: 'name', label: 'Name', placeholder: 'db0', isNewVolume: true },
       { name: 'size', label: 'Size', initial: '10GiB', hint: sizeHint },
       { name: 'policy', label: 'Policy', options: policies },
       { name: 'shared', label: 'Allow several peers to use it at once', type: 'checkbox' },
@@ -109,6 +108,7 @@ export function resizeVolume(volume: Volume): Action {
   /** The preview's warning that the size in the form exceeds the available space, or null. */
   let excess: string | null = null
   return {
+    id: 'volume.resize',
     label: 'Resize',
     title: `Resize ${name}`,
     role: 'operator',
@@ -140,10 +140,11 @@ export function resizeVolume(volume: Volume): Action {
 export function renameVolume(volume: Volume): Action {
   const { name } = volume
   return {
+    id: 'volume.rename',
     label: 'Rename',
     title: `Rename ${name}`,
     role: 'operator',
-    fields: [{ name: 'name', label: 'New name' }],
+    fields: [{ name: 'name', label: 'New name', isNewVolume: true }],
     command: form => `shoal volume rename ${name} ${form.word('name')}`,
     run: async (client, form) => {
       const body = { name: form.parse('name', checkNewVolumeName) }
@@ -155,9 +156,9 @@ export function renameVolume(volume: Volume): Action {
 }
 
 /** Returns the console's action for `shoal volume set --policy`. A weaker policy must be confirmed. */
-export function changePolicy(volume: Volume, status: Status): Action | null {
+export function changePolicy(volume: Volume, { policies }: Choices): Action | null {
   const { name, policy } = volume
-  const options = policyNames(status).filter(other => other !== policy)
+  const options = policies.filter(other => other !== policy)
   const weaker = new Set<string>()
   const request = (form: Form, dry_run: boolean) => ({
     ...exactly(volume),
@@ -165,6 +166,7 @@ export function changePolicy(volume: Volume, status: Status): Action | null {
   })
   if (options.length === 0) return null
   return {
+    id: 'volume.change_policy',
     label: 'Change policy',
     title: `Move ${name} to another policy`,
     role: 'operator',
@@ -195,6 +197,7 @@ export function changePolicy(volume: Volume, status: Status): Action | null {
 export function toggleSharing(volume: Volume): Action {
   const { name, shared } = volume
   return {
+    id: shared ? 'volume.unshare' : 'volume.share',
     label: shared ? 'Make exclusive' : 'Make shared',
     title: shared ? `Allow only one peer to use ${name}` : `Allow several peers to use ${name}`,
     role: 'operator',
@@ -213,6 +216,7 @@ export function toggleSharing(volume: Volume): Action {
 export function protectVolumes(volumes: Identified[], isOn: boolean): Action {
   const names = volumes.map(one => one.name)
   return {
+    id: isOn ? 'volume.protect' : 'volume.unprotect',
     label: isOn ? 'Protect' : 'Unprotect',
     title: `${isOn ? 'Protect' : 'End the protection of'} ${volumesText(names)}`,
     role: isOn ? 'operator' : 'admin',
@@ -231,6 +235,7 @@ export function protectVolumes(volumes: Identified[], isOn: boolean): Action {
 /** Returns the console's action for `shoal volume scrub`. */
 export function scrubVolumes(names: string[]): Action {
   return {
+    id: 'volume.scrub',
     label: 'Scrub',
     title: `Scrub ${volumesText(names)}`,
     role: 'operator',
@@ -246,6 +251,7 @@ export function scrubVolumes(names: string[]): Action {
 export function flattenVolume(volume: Volume): Action {
   const { name } = volume
   return {
+    id: 'volume.flatten',
     label: 'Flatten',
     title: `Flatten ${name}`,
     role: 'operator',
@@ -275,6 +281,7 @@ export function flattenVolume(volume: Volume): Action {
 export function deleteVolumes(volumes: Identified[], isScoped = false): Action {
   const names = volumes.map(one => one.name)
   return {
+    id: 'volume.delete',
     label: 'Delete',
     title: `Delete ${volumesText(names)}`,
     submitLabel: names.length === 1 ? 'Delete volume' : 'Delete volumes',
@@ -282,7 +289,13 @@ export function deleteVolumes(volumes: Identified[], isScoped = false): Action {
     isDestructive: true,
     description: `This deletes ${someOf(names)}, with all data and snapshots.`,
     preview: async client => {
-      if (isScoped) return <p>Only an operator of the whole cluster may be able to undo it.</p>
+      if (isScoped)
+        return (
+          <p>
+            If the cluster keeps deleted volumes, it can be restored from the recycle bin for a
+            while.
+          </p>
+        )
       const { volume_retention_ms: keptMs } = await client.call('cluster.show')
       if (keptMs === 0) return <Callout tone="warn">It cannot be undone.</Callout>
       return <p>A volume can be restored from the recycle bin for {formatInterval(keptMs)}.</p>
@@ -300,6 +313,7 @@ export function deleteVolumes(volumes: Identified[], isScoped = false): Action {
 export function restoreVolumes(names: string[]): Action {
   const initial = names[0]?.replace(/~\d+$/, '')
   return {
+    id: 'volume.restore',
     label: 'Restore',
     title: `Restore ${volumesText(names)}`,
     role: 'operator',
@@ -320,6 +334,7 @@ export function restoreVolumes(names: string[]): Action {
  */
 export function purgeVolumes(names: string[]): Action {
   return {
+    id: 'volume.purge',
     label: 'Purge',
     title: `Purge ${volumesText(names)}`,
     role: 'admin',
@@ -334,13 +349,14 @@ export function purgeVolumes(names: string[]): Action {
 }
 
 /** Returns the console's action for `shoal attach`. */
-export function attachVolume(volume: string, status: Status): Action {
+export function attachVolume(volume: string, choices: Choices): Action {
   return {
+    id: 'volume.attach',
     label: 'Attach',
     title: `Attach ${volume}`,
     role: 'operator',
     description: 'The volume appears as a block device on the peer.',
-    fields: [peerField(status), { name: 'read_only', label: 'Read-only', type: 'checkbox' }],
+    fields: [peerField(choices), { name: 'read_only', label: 'Read-only', type: 'checkbox' }],
     command: form =>
       `shoal attach ${volume}${form.flags({ 'read-only': 'read_only', peer: 'peer' })}`,
     run: async (client, form) => {
@@ -355,6 +371,7 @@ export function attachVolume(volume: string, status: Status): Action {
 /** Returns the console's action for `shoal detach`. */
 export function detachVolume(volume: string, peer: string): Action {
   return {
+    id: 'volume.detach',
     label: 'Detach',
     title: `Detach ${volume} from ${peer}`,
     role: 'operator',
@@ -371,15 +388,16 @@ export function detachVolume(volume: string, peer: string): Action {
  * Returns the console's action for `shoal export create`. Without a `volume`, the operator names
  * one.
  */
-export function exportVolume(volume: string | null, status: Status): Action {
+export function exportVolume(volume: string | null, choices: Choices): Action {
   const source = { name: 'volume', label: 'Volume or snapshot', placeholder: 'db0 or db0@monday' }
   return {
+    id: 'export.create',
     label: volume ? 'Export' : 'Create export',
     title: `Export ${volume ?? 'a volume'}`,
     submitLabel: 'Export',
     role: 'operator',
     description: 'NBD clients on the peer, such as QEMU, can then open it.',
-    fields: [...(volume ? [] : [source]), peerField(status)],
+    fields: [...(volume ? [] : [source]), peerField(choices)],
     command: form =>
       `shoal export create ${volume ?? form.word('volume')} --nbd --peer ${form.word('peer')}`,
     run: async (client, form) => {
@@ -390,11 +408,15 @@ export function exportVolume(volume: string | null, status: Status): Action {
   }
 }
 
-/** Returns the console's action for `shoal export delete`. */
-export function deleteExport({ id, volume, peer, kind }: Reply<'export.create'>): Action {
+/** Returns the console's action for `shoal export delete`. A token that `isScoped` must name the volume. */
+export function deleteExport(
+  { id, volume, peer, kind }: Reply<'export.create'>,
+  isScoped = false,
+): Action {
   // An iSCSI export has several peers, and any peer can delete it.
   const on = kind === 'iscsi' || kind === 'nvme' ? {} : { peer }
   return {
+    id: 'export.delete',
     label: 'Unexport',
     title: `Delete the export of ${volume} on ${peer}`,
     role: 'operator',
@@ -404,13 +426,12 @@ export function deleteExport({ id, volume, peer, kind }: Reply<'export.create'>)
       { name: 'force', label: 'Disconnect the clients that are using it', type: 'checkbox' },
     ],
     command: form =>
-      `shoal export delete ${id}${on.peer ? ` --peer ${peer}` : ''}${form.flags({ force: 'force' })}`,
+      `shoal export delete ${isScoped ? volume : id}${on.peer ? ` --peer ${peer}` : ''}${form.flags({ force: 'force' })}`,
     run: async (client, form) => {
-      await client.call('export.delete', {
-        ...on,
-        params: { id },
-        query: { force: form.isSet('force') },
-      })
+      const request = { ...on, query: { force: form.isSet('force') } }
+      if (isScoped)
+        await client.call('export.delete_of_volume', { ...request, params: { name: volume } })
+      else await client.call('export.delete', { ...request, params: { id } })
       return `Deleted the export of ${volume}`
     },
   }

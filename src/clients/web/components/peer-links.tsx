@@ -1,7 +1,9 @@
 // Links to the pages of the peers that serve an export.
+import { useSession } from '../data/hooks.ts'
 
-/** Renders a link for each of the comma-separated `names`. */
+/** Renders a link for each of the comma-separated `names`. A limited token has no such pages. */
 export function PeerLinks({ names }: { names: string }) {
+  if (useSession().isScoped) return <>{names.replaceAll(',', ', ')}</>
   return (
     <>
       {names.split(',').map((name, index) => (

@@ -4,6 +4,7 @@ import type { ComponentChildren } from 'preact'
 import { ShoalError } from '../../../common/errors.ts'
 import type { Role } from '../../../common/roles.ts'
 import { shellQuote } from '../../../common/text/shell-quote.ts'
+import type { ActionId } from './action-ids.ts'
 import type { ConsoleClient } from './client.ts'
 import { someOf } from './text.ts'
 
@@ -12,8 +13,8 @@ export interface Field {
   name: string
   label: string
   /** Default: `text`, or a choice if there are `options`. `lines` is a text of several lines. */
-  type?: 'text' | 'lines' | 'password' | 'checkbox'
-  /** The values to choose from. An empty one is shown as "any". */
+  type?: 'text' | 'lines' | 'password' | 'checkbox' | 'file'
+  /** The values to choose from. An empty one is shown as the placeholder. */
   options?: readonly string[]
   /** Values to offer for a text, each with a description. */
   suggest?: (client: ConsoleClient) => Promise<[string, string][]>
@@ -21,19 +22,47 @@ export interface Field {
   placeholder?: string
   hint?: string
   isOptional?: boolean
+  /** The flag that stands for the field, unless its name or the action's command shows that. */
+  flag?: string
+  /** The lowest role to which the field is offered. Default: that of the action. */
+  role?: Role
+  /** Whether it names a new volume, which must have the prefix of a limited token. */
+  isNewVolume?: boolean
 }
 
-/** The result of an action that the operator must copy, because it is shown only once. */
-export interface Secret {
+/** The result of an action that has more to say than a notice. The dialog stays open to show it. */
+export interface Outcome {
   notice: string
-  secret: string
+  /** What the operator must copy, because it is shown only once. */
+  secret?: string
+  /** How the result differs from what the operator may expect. */
+  warnings?: string[]
 }
+
+/** How far a long action has come. */
+export interface Progress {
+  text: string
+  /** From 0 to 1. */
+  share: number
+  /** The text of the button that aborts the action's signal. */
+  stopLabel: string
+}
+
+/** The link between a running action and its dialog. It can be stopped once it has reported. */
+export interface Work {
+  signal: AbortSignal
+  report: (progress: Progress) => void
+}
+
+/** The notice of an action that has found nothing to do. */
+export const unchangedNotice = 'Nothing was changed'
 
 /**
  * An operation that the console offers as a button with a dialog, bound to the objects that it acts
  * on.
  */
 export interface Action {
+  id: ActionId
   /** The text of the button that opens the dialog. */
   label: string
   title: string
@@ -43,6 +72,8 @@ export interface Action {
   role: Role
   /** Whether the action destroys data or interrupts clients. */
   isDestructive?: boolean
+  /** Whether it succeeds without a change of the cluster, as a test message does. */
+  changesNothing?: boolean
   description?: ComponentChildren
   fields?: Field[]
   /** Checks the request without changing anything. The action cannot run until this has succeeded. */
@@ -52,25 +83,18 @@ export interface Action {
   /** Returns the equivalent commands, one per line. It must not throw. */
   command: (form: Form) => string
   /** Performs the action, and returns the text that confirms it. */
-  run: (client: ConsoleClient, form: Form) => Promise<string | Secret>
+  run: (client: ConsoleClient, form: Form, work: Work) => Promise<string | Outcome>
 }
 
 /** The current input of a dialog. */
 export class Form {
   readonly #values: Readonly<Record<string, string>>
-  readonly #initial: Readonly<Record<string, string>>
+  /** The file that was chosen in the field of the type `file`, whose text is its name. */
+  readonly file: File | undefined
 
-  constructor(values: Readonly<Record<string, string>>, initial = values) {
+  constructor(values: Readonly<Record<string, string>>, file?: File) {
     this.#values = values
-    this.#initial = initial
-  }
-
-  /**
-   * Whether the operator has changed the field. A form that edits an object sends only such fields,
-   * because the others would undo what another operator has changed meanwhile.
-   */
-  isChanged(name: string): boolean {
-    return this.text(name) !== (this.#initial[name] ?? '')
+    this.file = file
   }
 
   text(name: string): string {

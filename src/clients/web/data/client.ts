@@ -7,12 +7,14 @@ import {
   endpoint,
   eventHeartbeatMs,
   eventStreamPath,
+  fileType,
   fillPath,
   peerHeader,
   risksHeader,
 } from '../../../api/endpoints.ts'
 import type { ShownObjects } from '../../../api/shown-objects.ts'
 import { fromProblem, type Problem, ShoalError } from '../../../common/errors.ts'
+import { withoutRoutes } from './text.ts'
 
 /** An entry of the cluster's event log. */
 export type ClusterEvent = Reply<'event.list'>[number]
@@ -30,6 +32,8 @@ export class ConsoleClient {
   #headers: Record<string, string>
   #shown: ShownObjects | undefined
   readonly #onRejected: (error: ShoalError) => void
+  /** What the replies to this client's changes have said in their field `changed`. */
+  readonly #changed = new Set<unknown>()
 
   /**
    * Creates a client that sends `token` with each request. `onRejected` is called whenever the peer
@@ -46,6 +50,11 @@ export class ConsoleClient {
     client.#headers = this.#headers
     client.#shown = shown
     return client
+  }
+
+  /** Whether the client has sent changes, and the peer has found nothing to do for any of them. */
+  get hasChangedNothing(): boolean {
+    return this.#changed.size === 1 && this.#changed.has(false)
   }
 
   /**
@@ -73,15 +82,47 @@ export class ConsoleClient {
         body: input.body ? JSON.stringify(input.body) : null,
         signal: AbortSignal.timeout(isRead ? readTimeoutMs : changeTimeoutMs),
       })
-      return (await response.json()) as Reply<K>
+      const reply = await response.json()
+      if (!isRead) for (const one of [reply].flat()) this.#changed.add(one?.changed)
+      return reply as Reply<K>
     } catch (thrown) {
       if (thrown instanceof ShoalError) throw thrown
-      throw new ShoalError('unreachable', `${location.host} is not responding`, {
-        next: isRead
-          ? 'check the peer and the network, or open the console on another peer'
-          : 'the change may have taken effect: check before you repeat it',
+      throw silenceError(isRead)
+    }
+  }
+
+  /**
+   * Sends `file` as the body of a request, and reports the number of bytes that have left. Unlike `fetch`,
+   * `XMLHttpRequest` can do that.
+   * @throws As `call` does; the reason of `signal` if that aborts.
+   */
+  async upload<K extends EndpointName>(
+    name: K,
+    { file, ...input }: Omit<Request<K>, 'file'> & { file: Blob },
+    { signal, onSent }: { signal: AbortSignal; onSent: (bytes: number) => void },
+  ): Promise<Reply<K>> {
+    const { method, path } = endpoint(name)
+    const request = new XMLHttpRequest()
+    request.open(method, `.${fillPath(path, input as Request<K>)}`)
+    request.responseType = 'json'
+    for (const [key, value] of Object.entries({ ...this.#headers, 'content-type': fileType }))
+      request.setRequestHeader(key, value)
+    request.upload.onprogress = event => onSent(event.loaded)
+    signal.throwIfAborted()
+    signal.addEventListener('abort', () => request.abort())
+    await new Promise(resolve => {
+      request.onloadend = resolve
+      request.send(file)
+    })
+    signal.throwIfAborted()
+    if (request.status === 413 && !request.response?.code) {
+      throw new ShoalError('too_large', 'a proxy has refused the file because of its size', {
+        next: 'have its limit raised, or open the console on a peer',
       })
     }
+    if (request.response === null) throw silenceError(false)
+    if (request.status >= 300) throw this.#errorOf(request.response)
+    return request.response
   }
 
   /**
@@ -117,8 +158,20 @@ export class ConsoleClient {
     // The path is relative to the page, which a reverse proxy may serve under a sub-path.
     const response = await fetch(`.${path}`, { ...init, headers })
     if (response.ok) return response
-    const error = fromProblem((await response.json()) as Problem)
-    if (error.code === 'unauthorized' || error.code === 'rate_limited') this.#onRejected(error)
-    throw error
+    throw this.#errorOf(await response.json())
   }
+
+  #errorOf(problem: Problem): ShoalError {
+    const error = fromProblem({ ...problem, message: withoutRoutes(problem.message) })
+    if (error.code === 'unauthorized' || error.code === 'rate_limited') this.#onRejected(error)
+    return error
+  }
+}
+
+function silenceError(isRead: boolean): ShoalError {
+  return new ShoalError('unreachable', `${location.host} is not responding`, {
+    next: isRead
+      ? 'check the peer and the network, or open the console on another peer'
+      : 'the change may have taken effect: check before you repeat it',
+  })
 }

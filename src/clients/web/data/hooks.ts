@@ -42,11 +42,11 @@ export interface Query<T> {
 
 /**
  * Keeps the reply of a GET endpoint current. After `input` changes, the old reply stays until the next.
- * A change of `cause` repeats the query at once.
+ * A change of `cause` repeats the query at once. While `input` is null, nothing is requested.
  */
 export function useQuery<K extends EndpointName>(
   name: K,
-  input: Request<K> = {},
+  input: Request<K> | null = {},
   intervalMs = refreshMs,
   cause = '',
 ): Query<Reply<K>> {
@@ -61,6 +61,7 @@ export function useQuery<K extends EndpointName>(
   const hasData = useRef(false)
   hasData.current = query.data !== undefined
   useEffect(() => {
+    if (input === null) return undefined
     const unmounted = new AbortController()
     // A page that asks a certain peer reports the silence of that peer itself.
     const mark = (isLate: boolean) =>

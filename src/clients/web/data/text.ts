@@ -41,11 +41,18 @@ export function capitalized(text: string): string {
   return text.replace(/^[a-z]/, letter => letter.toUpperCase())
 }
 
+/** The words at which prose resumes after a command. `on` can also be its last argument. */
+const proseWord =
+  '(?:(?:gives|shows|lists|fences|and|or|then|to|if|is|with|for|in|at)(?![\\w-])|on (?!--))'
+/** A word of a command: a quoted text, or one that has commas only inside. */
+const commandWord = '(?:"[^"]*"(?=[\\s;]|$)|[^\\s;,"`]+(?:,[^\\s;,"`]+)*)'
 /**
- * Matches a `shoal` command within a message. A command starts the message or follows a colon, and
- * ends at a semicolon or where prose resumes.
+ * Matches a `shoal` command within a message. It ends at a semicolon, a comma or a closing quote, or
+ * where prose resumes. The name of the program alone, as in "start shoal on p3", is none.
  */
-const command = /((?<=^|: )shoal(?: (?!(?:gives|shows|lists|and|or|on|then)\b)[^\s;]+)+)/
+const command = new RegExp(
+  `((?<![\\w/.-])(?<!group |user )shoal(?: (?!${proseWord})${commandWord})+)`,
+)
 
 /** Splits a message into parts, of which those at odd indexes are commands. */
 export function splitCommands(text: string): string[] {
@@ -62,6 +69,11 @@ export function showTime(time: number | string): string {
 /** Gives the ISO times in a message of the daemon the format of all other times. */
 export function withLocalTimes(text: string): string {
   return text.replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, iso => showTime(iso))
+}
+
+/** Replaces the method and the path of a request in a message, which mean nothing on a page. */
+export function withoutRoutes(text: string): string {
+  return text.replace(/\b(?:GET|POST|DELETE) \/v1\/\S*[\w}]/g, 'this request')
 }
 
 /** Formats a value that may be unknown. */

@@ -4,11 +4,12 @@ import { formatInterval } from '../../../common/duration.ts'
 import { formatBackupRetention } from '../../../common/retention.ts'
 import * as actions from '../actions/backups.tsx'
 import { ActionButtons } from '../actions/dialog.tsx'
-import { removeNamedSchedule } from '../actions/timed-schedules.ts'
+import { type NamedSchedule, namedScheduleActions } from '../actions/schedules.tsx'
 import { JobState } from '../components/job.tsx'
 import { type Column, FirstRowsNote, Table, useFirstRows } from '../components/table.tsx'
 import { BackLink, Card, PageHeader, SearchField, StateBadge } from '../components/ui.tsx'
-import { slowRefreshMs, useQuery, useStatus } from '../data/hooks.ts'
+import { useChoices, useTargetNames } from '../data/choices.ts'
+import { slowRefreshMs, useQuery, useSession } from '../data/hooks.ts'
 import { orDash, show, showTime } from '../data/text.ts'
 
 /**
@@ -17,7 +18,11 @@ import { orDash, show, showTime } from '../data/text.ts'
  */
 const bucketRefreshMs = 300_000
 
-const jobColumns: Column<Reply<'backup.status'>['backups'][number]>[] = [
+const noOwnTargetHint = 'An administrator must give your project a backup target.'
+
+type Job = Reply<'backup.status'>['backups'][number]
+
+const jobColumns: Column<Job>[] = [
   { header: 'Volume', cell: row => <a href={`#/volumes/${row.volume}`}>{row.volume}</a> },
   {
     header: 'Target',
@@ -37,26 +42,36 @@ const jobColumns: Column<Reply<'backup.status'>['backups'][number]>[] = [
   },
   { header: 'Latest', class: 'wide short', cell: row => orDash(row.last?.started_at, showTime) },
   { header: 'Next', class: 'wide short', cell: row => orDash(row.next_at, showTime) },
-  {
-    header: 'Actions',
-    class: 'buttons',
-    cell: row => (
-      <ActionButtons
-        subject={`of ${row.volume} to ${row.target}`}
-        actions={[
-          ['waiting', 'running', 'failed'].includes(row.state) &&
-            actions.cancelJob(row.volume, 'backup', row.target),
-          row.schedule && actions.editBackupSchedule(row, row.schedule),
-          row.schedule && actions.unscheduleBackups(row),
-          // The dialog gives this name to a schedule with a time of day.
-          row.named_schedules.includes(`${row.volume}-${row.target}`) &&
-            !row.schedule &&
-            removeNamedSchedule(`${row.volume}-${row.target}`),
-        ]}
-      />
-    ),
-  },
 ]
+
+/** Returns `columns`, followed by the actions on each job and its schedules. */
+function useJobColumns(columns: Column<Job>[]): Column<Job>[] {
+  const mayEdit = useSession().may('admin')
+  const named = useQuery('named_schedule.list', mayEdit ? {} : null, slowRefreshMs).data ?? []
+  const cell = (job: Job) => (
+    <JobActions job={job} named={named.filter(one => job.named_schedules.includes(one.name))} />
+  )
+  return [...columns, { header: 'Actions', class: 'buttons', cell }]
+}
+
+function JobActions({ job, named }: { job: Job; named: NamedSchedule[] }) {
+  const { volume, target, state, schedule } = job
+  const hasWork = ['waiting', 'running', 'failed'].includes(state)
+  const own = schedule
+    ? [actions.editBackupSchedule(job, schedule), actions.unscheduleBackups(job)]
+    : []
+  // The buttons of several schedules are told apart by their names.
+  const isOnly = named.length === 1 && !schedule
+  const ofNamed = named.flatMap(one =>
+    namedScheduleActions(one).map(action => ({
+      ...action,
+      label: `${action.label} ${isOnly ? 'schedule' : one.name}`,
+    })),
+  )
+  const ofOwn = own.map(action => ({ ...action, label: `${action.label} schedule` }))
+  const offered = [hasWork && actions.cancelJob(volume, 'backup', target), ...ofOwn, ...ofNamed]
+  return <ActionButtons subject={`of ${volume} to ${target}`} actions={offered} />
+}
 
 function cancellationOf({ state, into }: Reply<'backup.restore'>) {
   if (state === 'incomplete') return 'notice'
@@ -95,12 +110,12 @@ const targetColumns: Column<Reply<'backup_target.add'>>[] = [
 export function BackupsPage() {
   const search = useFirstRows()
   const jobs = useQuery('backup.status', { query: search })
-  const targets = useQuery('backup_target.list', {}, slowRefreshMs)
-  const names = targets.data?.map(target => target.name) ?? []
+  const names = useTargetNames()
+  const columns = useJobColumns(jobColumns)
+  const { isScoped } = useSession()
   const starts =
     names.length > 0 ? [actions.createBackup(names), actions.scheduleBackups(names)] : []
   const restores = jobs.data?.restores ?? []
-  const hint = 'A directory is added on a peer, with shoal backup target add.'
   return (
     <>
       <PageHeader title="Backups">
@@ -110,7 +125,7 @@ export function BackupsPage() {
       <Card title="Jobs">
         <Table
           query={jobs}
-          columns={jobColumns}
+          columns={columns}
           rows={jobs.data?.backups}
           keyOf={row => `${row.volume} ${row.target}`}
           empty={{
@@ -131,23 +146,42 @@ export function BackupsPage() {
           <FirstRowsNote rows={restores} />
         </Card>
       )}
-      <Card title="Targets">
-        <Table
-          query={targets}
-          columns={targetColumns}
-          rows={targets.data}
-          keyOf={row => row.name}
-          empty={{ icon: 'backups', title: 'There is no backup target yet', hint }}
-        />
-      </Card>
+      <Card title="Targets">{isScoped ? <OwnTargets names={names} /> : <Targets />}</Card>
     </>
+  )
+}
+
+function Targets() {
+  const query = useQuery('backup_target.list', {}, slowRefreshMs)
+  const hint = 'A directory is added on a peer, with shoal backup target add.'
+  return (
+    <Table
+      query={query}
+      columns={targetColumns}
+      rows={query.data}
+      keyOf={row => row.name}
+      empty={{ icon: 'backups', title: 'There is no backup target yet', hint }}
+    />
+  )
+}
+
+/** A limited token knows only the names of its project's targets. */
+function OwnTargets({ names }: { names: string[] }) {
+  const cell = (name: string) => <a href={`#/backups/${name}`}>{name}</a>
+  return (
+    <Table
+      columns={[{ header: 'Name', cell }]}
+      rows={names}
+      keyOf={name => name}
+      empty={{ icon: 'backups', title: 'There is no backup target', hint: noOwnTargetHint }}
+    />
   )
 }
 
 type Backup = Reply<'backup.list'>[number]
 
 function BackupActions({ backup }: { backup: Backup }) {
-  const offered = [actions.restoreBackup(backup, useStatus()), actions.deleteBackup(backup)]
+  const offered = [actions.restoreBackup(backup, useChoices()), actions.deleteBackup(backup)]
   return <ActionButtons subject={backup.name} actions={offered} />
 }
 
@@ -215,19 +249,23 @@ const newestShown = 5
 /** The card of a volume's page that shows its backup jobs, and its newest backups in each target. */
 export function VolumeBackups({ volume }: { volume: string }) {
   const query = useQuery('backup.status', { query: { match: volume } })
-  const targets = useQuery('backup_target.list', {}, slowRefreshMs).data?.map(one => one.name) ?? []
+  const targets = useTargetNames()
+  const columns = useJobColumns(ownJobColumns)
+  const missing = useSession().isScoped
+    ? noOwnTargetHint
+    : 'Add a target on the page Backups first.'
   // The search also matches longer names.
   const jobs = query.data?.backups.filter(one => one.volume === volume)
   const starts =
     targets.length > 0
       ? [actions.createBackup(targets, volume), actions.scheduleBackups(targets, volume)]
       : []
-  const hint = targets.length > 0 ? undefined : 'Add a target on the page Backups first.'
+  const hint = targets.length > 0 ? undefined : missing
   return (
     <Card title="Backups" aside={<ActionButtons subject={volume} actions={starts} namesRoles />}>
       <Table
         query={query}
-        columns={ownJobColumns}
+        columns={columns}
         rows={jobs}
         keyOf={row => row.target}
         empty={{ icon: 'backups', title: 'The volume is not backed up', hint }}

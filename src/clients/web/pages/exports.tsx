@@ -6,10 +6,11 @@ import { deleteExport, exportVolume } from '../actions/volumes.tsx'
 import { PeerLinks } from '../components/peer-links.tsx'
 import { type Column, FirstRowsNote, Table, useFirstRows } from '../components/table.tsx'
 import { PageHeader, SearchField } from '../components/ui.tsx'
-import { useQuery, useStatus } from '../data/hooks.ts'
+import { useChoices } from '../data/choices.ts'
+import { useQuery, useSession } from '../data/hooks.ts'
 import { Hosts, Portals } from '../panels/iscsi.tsx'
 
-const columns: Column<Reply<'export.create'>>[] = [
+const columnsFor = (isScoped: boolean): Column<Reply<'export.create'>>[] => [
   {
     header: 'Volume',
     cell: row => <a href={`#/volumes/${row.volume.split('@')[0]}`}>{row.volume}</a>,
@@ -18,27 +19,32 @@ const columns: Column<Reply<'export.create'>>[] = [
   {
     header: 'Kind',
     cell: ({ kind, volume }) =>
-      kind === 'nvme' ? <a href={`#/exports/${volume}`}>{kind}</a> : kind,
+      kind === 'nvme' && !isScoped ? <a href={`#/exports/${volume}`}>{kind}</a> : kind,
   },
   { header: 'Address', class: 'wide below', cell: row => <code>{row.uri}</code> },
   {
     header: 'Actions',
     class: 'buttons',
     cell: row => (
-      <ActionButtons subject={`${row.volume} on ${row.peer}`} actions={[deleteExport(row)]} />
+      <ActionButtons
+        subject={`${row.volume} on ${row.peer}`}
+        actions={[deleteExport(row, isScoped)]}
+      />
     ),
   },
 ]
 
 /** Lists the exports that match the search, by volume or peer. */
 export function ExportsPage() {
+  const { isScoped } = useSession()
+  const columns = columnsFor(isScoped)
   const search = useFirstRows()
   const query = useQuery('export.list', { query: search })
   return (
     <>
       <PageHeader title="Exports">
         <SearchField label="Search exports" />
-        <ActionButtons actions={[exportVolume(null, useStatus())]} isPrimary />
+        <ActionButtons actions={[exportVolume(null, useChoices())]} isPrimary />
       </PageHeader>
       <div class="card">
         <Table
@@ -53,7 +59,7 @@ export function ExportsPage() {
         <FirstRowsNote rows={query.data} />
       </div>
       <Hosts />
-      <Portals />
+      {!isScoped && <Portals />}
     </>
   )
 }

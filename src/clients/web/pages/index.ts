@@ -4,6 +4,7 @@ import type { Role } from '../../../common/roles.ts'
 import type { IconName } from '../components/icon.tsx'
 import { AlertsPage } from './alerts.tsx'
 import { BackupsPage, BackupTargetPage } from './backups.tsx'
+import { ImagesPage, OwnBinPage, OwnTasksPage, OwnVolumesPage } from './customer.tsx'
 import { DiskPage, DisksPage } from './disks.tsx'
 import { EventsPage, HistoryPage } from './events.tsx'
 import { ExportsPage } from './exports.tsx'
@@ -38,7 +39,7 @@ function group(name: string, members: Page[]): Page[] {
   return members.map(page => ({ ...page, group: name }))
 }
 
-/** All pages of the web console. */
+/** The pages of a token for the whole cluster. */
 export const pages: readonly Page[] = [
   { path: '', label: 'Overview', icon: 'overview', isTab: true, List: OverviewPage },
   ...group('Data', [
@@ -102,4 +103,28 @@ export const pages: readonly Page[] = [
     { path: 'events', label: 'Events', icon: 'events', List: EventsPage },
     { path: 'history', label: 'History', icon: 'history', List: HistoryPage },
   ]),
+]
+
+/** The pages of a token that is limited to a project or a prefix. */
+export const customerPages: readonly Page[] = [
+  {
+    path: 'volumes',
+    label: 'Volumes',
+    icon: 'volumes',
+    isTab: true,
+    List: OwnVolumesPage,
+    Detail: VolumePage,
+  },
+  { path: 'images', label: 'Images', icon: 'disks', isTab: true, List: ImagesPage },
+  { path: 'exports', label: 'Exports', icon: 'exports', isTab: true, List: ExportsPage },
+  {
+    path: 'backups',
+    label: 'Backups',
+    icon: 'backups',
+    isTab: true,
+    List: BackupsPage,
+    Detail: BackupTargetPage,
+  },
+  { path: 'tasks', label: 'Tasks', icon: 'tasks', isTab: true, List: OwnTasksPage },
+  { path: 'bin', label: 'Recycle bin', icon: 'bin', List: OwnBinPage },
 ]

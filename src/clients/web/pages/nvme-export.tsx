@@ -43,8 +43,8 @@ export function NvmeExportPage({ name }: { name: string }) {
 
 function unexport(shown: NvmeExport): Action {
   const action = deleteExport({ ...shown, peer: shown.peers.map(one => one.name).join(', ') })
-  const run: Action['run'] = async (client, form) => {
-    const notice = await action.run(client, form)
+  const run: Action['run'] = async (client, form, work) => {
+    const notice = await action.run(client, form, work)
     location.replace('#/exports')
     return notice
   }

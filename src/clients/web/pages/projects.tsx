@@ -1,25 +1,14 @@
-// The projects with their use, and the only page of a token that is limited to some volumes.
+// The projects with their use.
 import type { ComponentChildren } from 'preact'
 import type { Reply } from '../../../api/contract.ts'
 import { formatInterval } from '../../../common/duration.ts'
 import { formatProjectLimits } from '../../../common/io-limits.ts'
 import { ActionButtons } from '../actions/dialog.tsx'
 import { createProject, deleteProject, editProject, toggleSuspension } from '../actions/projects.ts'
-import { takeSnapshots } from '../actions/snapshots.tsx'
-import { createVolume, deleteVolumes, resizeVolume } from '../actions/volumes.tsx'
 import { type Column, PagedTable } from '../components/table.tsx'
-import {
-  BackLink,
-  Card,
-  Facts,
-  FillMeter,
-  PageHeader,
-  Pending,
-  StateBadge,
-} from '../components/ui.tsx'
-import { foundData, slowRefreshMs, useQuery, useSession } from '../data/hooks.ts'
+import { Card, Facts, FillMeter, PageHeader } from '../components/ui.tsx'
+import { slowRefreshMs, useQuery } from '../data/hooks.ts'
 import { orDash, show } from '../data/text.ts'
-import { Snapshots } from './volume.tsx'
 
 type Project = Reply<'project.create'>
 
@@ -96,69 +85,8 @@ export function ProjectsPage() {
   )
 }
 
-const volumeColumns: Column<Reply<'volume.show'>>[] = [
-  { header: 'Name', cell: row => <a href={`#/volumes/${row.name}`}>{row.name}</a> },
-  { header: 'State', class: 'wide', cell: row => <StateBadge state={row.state} /> },
-  { header: 'Policy', class: 'wide', cell: row => row.policy },
-  { header: 'Size', class: 'number', cell: row => show.size(row.size) },
-  { header: 'Used', class: 'number wide', cell: row => orDash(row.used, show.size) },
-  {
-    header: 'Actions',
-    class: 'buttons',
-    cell: row => (
-      <ActionButtons
-        subject={row.name}
-        actions={[takeSnapshots([row.name]), resizeVolume(row), deleteVolumes([row], true)]}
-      />
-    ),
-  },
-]
-
-/** Shows the volumes of the session's token, and the use of the project to which they belong. */
-export function OwnProjectPage() {
-  const prefix = useSession().user.prefix!
-  const projects = useQuery('project.list', {}, slowRefreshMs).data
-  const project = projects?.find(one => prefix.startsWith(one.prefix))
-  const policies = useQuery('policy.list', {}, slowRefreshMs).data?.map(one => one.name)
-  const query = useQuery('volume.list', {}, slowRefreshMs)
-  const permitted = project?.policies ?? policies
-  const preferred = project?.default_policy
-  const allowed = projects && permitted && [...new Set([preferred ?? [], permitted].flat())]
-  return (
-    <>
-      <PageHeader title={project ? `Project ${project.name}` : `Volumes named ${prefix}*`}>
-        <ActionButtons actions={[allowed && createVolume(allowed, prefix)]} isPrimary />
-      </PageHeader>
-      {project && <ProjectUse project={project} />}
-      <div class="card">
-        <PagedTable
-          query={query}
-          columns={volumeColumns}
-          rows={query.data?.filter(one => one.state !== 'deleting' && one.state !== 'retained')}
-          keyOf={row => row.name}
-          empty={{ icon: 'volumes', title: 'There are no volumes yet' }}
-        />
-      </div>
-    </>
-  )
-}
-
-/** Shows one volume of the session's token, with its snapshots. */
-export function OwnVolumePage({ name }: { name: string }) {
-  const query = useQuery('volume.show', { params: { name } }, slowRefreshMs)
-  const volume = foundData(query)
-  return (
-    <>
-      <BackLink page="volumes" label="Volumes" />
-      <PageHeader title={name}>
-        <ActionButtons actions={[volume && takeSnapshots([name])]} isPrimary />
-      </PageHeader>
-      {volume ? <Snapshots volume={volume} /> : <Pending query={query} />}
-    </>
-  )
-}
-
-function ProjectUse({ project }: { project: Project }) {
+/** Shows what a project uses, and its limits. */
+export function ProjectUse({ project }: { project: Project }) {
   const { lock_max_ms: lockMs, used_by_snapshots, used_by_recycle_bin } = project
   const backups = Object.values(project.backup_bytes)
   const facts = {

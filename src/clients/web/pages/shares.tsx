@@ -18,7 +18,8 @@ import {
   useMatch,
 } from '../components/ui.tsx'
 import type { Action } from '../data/action.ts'
-import { foundData, slowRefreshMs, useQuery, useStatus } from '../data/hooks.ts'
+import { useChoices } from '../data/choices.ts'
+import { foundData, slowRefreshMs, useQuery } from '../data/hooks.ts'
 import { orDash, show, showTime } from '../data/text.ts'
 import { ClientCommands, ServicePeers, serviceFacts } from '../panels/service.tsx'
 
@@ -48,7 +49,7 @@ export function SharesPage() {
     <>
       <PageHeader title="Shares">
         <SearchField label="Search shares" />
-        <ActionButtons actions={[actions.createShare(useStatus())]} isPrimary />
+        <ActionButtons actions={[actions.createShare(useChoices())]} isPrimary />
       </PageHeader>
       <div class="card">
         <PagedTable

@@ -42,7 +42,7 @@ export function TokensPage() {
   return (
     <>
       <PageHeader title="Tokens">
-        <ActionButtons actions={[createToken()]} isPrimary />
+        <ActionButtons actions={[createToken(!!parseSignInTokenName(user.name))]} isPrimary />
       </PageHeader>
       <div class="card">
         <PagedTable

@@ -9,9 +9,9 @@ import * as branches from '../actions/branches.tsx'
 import { ActionButtons } from '../actions/dialog.tsx'
 import { createTarget } from '../actions/iscsi.ts'
 import { createNvmeExport } from '../actions/nvme.ts'
+import { type NamedSchedule, namedScheduleActions } from '../actions/schedules.tsx'
 import { configureVolume, limitSnapshots } from '../actions/settings.ts'
 import * as snapshots from '../actions/snapshots.tsx'
-import { removeNamedSchedule } from '../actions/timed-schedules.ts'
 import * as volumes from '../actions/volumes.tsx'
 import { PeerLinks } from '../components/peer-links.tsx'
 import { type Column, Pager, pageLength, Table, useOffset } from '../components/table.tsx'
@@ -25,6 +25,7 @@ import {
   Pending,
   StateBadge,
 } from '../components/ui.tsx'
+import { useChoices } from '../data/choices.ts'
 import { foundData, slowRefreshMs, useQuery, useSession, useStatus } from '../data/hooks.ts'
 import { counted, orDash, sentence, show, showTiers, showTime } from '../data/text.ts'
 import { Target } from '../panels/iscsi.tsx'
@@ -38,6 +39,7 @@ type Absence = Reply<'volume.redundancy'>['absent'][number]
 export function VolumePage({ name }: { name: string }) {
   const query = useQuery('volume.show', { params: { name } }, slowRefreshMs)
   const volume = foundData(query)
+  const { isScoped } = useSession()
   return (
     <>
       <BackLink page="volumes" label="Volumes" />
@@ -47,14 +49,21 @@ export function VolumePage({ name }: { name: string }) {
             actions={[
               snapshots.takeSnapshots([name]),
               volumes.resizeVolume(volume),
-              volumes.deleteVolumes([volume]),
+              volumes.deleteVolumes([volume], isScoped),
             ]}
           />
         )}
       </PageHeader>
       {volume ? (
         <>
-          <Redundancy volume={volume} />
+          {volume.state === 'incomplete' && (
+            <Callout tone="warn">
+              Do not use this volume. An import, a restore, a stream or a mirror has not finished
+              filling it. If the page Tasks shows no such work, that was interrupted: repeat it, or
+              delete the volume.
+            </Callout>
+          )}
+          {!isScoped && <Redundancy volume={volume} />}
           <Properties volume={volume} />
           <Uses volume={volume} />
           <Clients name={name} />
@@ -125,6 +134,7 @@ function describeAbsence({ cause, rebuild_ms, is_irreplaceable }: Absence): stri
 
 function Properties({ volume }: { volume: Volume }) {
   const { name, conversion, parent } = volume
+  const { isScoped } = useSession()
   const space = (bytes: number) => `${volume.used_is_estimate ? 'About ' : ''}${show.size(bytes)}`
   const parts = useQuery('volume.space', { params: { name } }, slowRefreshMs).data
   const hasParts = parts && (volume.snapshots.length > 0 || parts.live < parts.used)
@@ -160,11 +170,11 @@ function Properties({ volume }: { volume: Volume }) {
   }
   const actions = [
     volumes.renameVolume(volume),
-    volumes.changePolicy(volume, useStatus()),
-    configureVolume(volume),
+    volumes.changePolicy(volume, useChoices()),
+    configureVolume(volume, isScoped),
     volumes.toggleSharing(volume),
     volumes.protectVolumes([volume], !volume.protected),
-    volumes.scrubVolumes([name]),
+    !isScoped && volumes.scrubVolumes([name]),
     branches.cloneVolume(volume),
     parent && branches.resetClones([name]),
     Boolean(parent ?? volume.expires_at) && branches.changeExpiry(volume),
@@ -212,8 +222,10 @@ function Latency({ name }: { name: string }) {
 }
 
 function Uses({ volume: { name, attachments, exports, shared } }: { volume: Volume }) {
-  const status = useStatus()
-  const share = useQuery('share.list', {}, slowRefreshMs).data?.find(one => one.volume === name)
+  const choices = useChoices()
+  const { isScoped } = useSession()
+  const shares = useQuery('share.list', isScoped ? null : {}, slowRefreshMs).data
+  const share = shares?.find(one => one.volume === name)
   const hasService = share !== undefined || exports.some(one => one.kind === 'nvme')
   // The device of a share or an NVMe export belongs to that.
   const devices = attachments.filter(one => one.via !== 'export' && !hasService)
@@ -235,8 +247,8 @@ function Uses({ volume: { name, attachments, exports, shared } }: { volume: Volu
     ...exports.map(one => ({
       ...one,
       kind: `${one.kind} export`,
-      page: one.kind === 'nvme' ? 'exports' : null,
-      action: volumes.deleteExport(one),
+      page: one.kind === 'nvme' && !isScoped ? 'exports' : null,
+      action: volumes.deleteExport(one, isScoped),
     })),
   ]
   const columns: Column<(typeof rows)[number]>[] = [
@@ -255,10 +267,10 @@ function Uses({ volume: { name, attachments, exports, shared } }: { volume: Volu
   const hasTarget = exports.some(one => one.kind === 'iscsi')
   const isFree = !hasTarget && !hasService && (shared || attachments.length === 0)
   const actions = [
-    isFree && volumes.attachVolume(name, status),
-    isFree && volumes.exportVolume(name, status),
+    isFree && volumes.attachVolume(name, choices),
+    isFree && volumes.exportVolume(name, choices),
     rows.length === 0 && createTarget(name),
-    rows.length === 0 && !shared && createNvmeExport(name),
+    rows.length === 0 && !shared && !isScoped && createNvmeExport(name),
   ]
   return (
     <Card title="In use on" aside={<ActionButtons subject={name} actions={actions} />}>
@@ -340,7 +352,7 @@ const snapshotColumns: Column<Snapshot>[] = [
 ]
 
 /** Lists the snapshots of a volume, with their actions. */
-export function Snapshots({ volume }: { volume: Volume }) {
+function Snapshots({ volume }: { volume: Volume }) {
   const { isScoped } = useSession()
   const page = { offset: useOffset(), limit: pageLength }
   const query = useQuery(
@@ -371,11 +383,10 @@ export function Snapshots({ volume }: { volume: Volume }) {
 }
 
 /**
- * A snapshot schedule on a volume's page. One with a name belongs to all volumes that it selects,
- * so it cannot be removed there.
+ * A schedule on a volume's page. One with a name belongs to all volumes that it selects, so it can be
+ * changed there only if it has no others.
  */
-type Schedule = Volume['schedules'][number] &
-  Partial<Pick<Reply<'named_schedule.show'>, 'name' | 'only' | 'at' | 'time_zone' | 'reset'>>
+type Schedule = Volume['schedules'][number] & Partial<NamedSchedule>
 
 const scheduleColumns: Column<Schedule>[] = [
   {
@@ -398,12 +409,12 @@ const scheduleColumns: Column<Schedule>[] = [
     class: 'buttons',
     cell: row => (
       <ActionButtons
-        subject={`schedule ${formatInterval(row.every_ms)}`}
-        actions={[
+        subject={`schedule ${row.name ?? formatInterval(row.every_ms)}`}
+        actions={
           row.name === undefined
-            ? snapshots.removeSchedule(row)
-            : row.only?.length === 1 && removeNamedSchedule(row.name),
-        ]}
+            ? [snapshots.removeSchedule(row)]
+            : namedScheduleActions(row as NamedSchedule)
+        }
       />
     ),
   },
@@ -413,7 +424,9 @@ function Schedules({ volume: { name, parent, schedules } }: { volume: Volume }) 
   const actions = [snapshots.addSchedule(name), parent && branches.scheduleResets(name)]
   const add = <ActionButtons subject={`to ${name}`} actions={actions} />
   const named = useQuery('named_schedule.list', {}, slowRefreshMs).data ?? []
-  const selecting = named.filter(one => one.target === null && one.volumes.includes(name))
+  const selecting = named.filter(
+    one => !one.kind && one.target === null && one.volumes.includes(name),
+  )
   const rows: Schedule[] = [...schedules, ...selecting.map(one => ({ ...one, volume: name }))]
   return (
     <Card title="Schedules" aside={add}>

@@ -6,11 +6,11 @@ import type { Contract, Reply } from '../../../api/contract.ts'
 import { formatFill } from '../../../common/fill.ts'
 import { resetClones } from '../actions/branches.tsx'
 import { ActionButtons } from '../actions/dialog.tsx'
+import { uploadImage } from '../actions/images.tsx'
 import { takeSnapshots } from '../actions/snapshots.tsx'
 import {
   createVolume,
   deleteVolumes,
-  policyNames,
   protectVolumes,
   purgeVolumes,
   restoreVolumes,
@@ -19,7 +19,8 @@ import {
 import { type Column, Pager, pageLength, Table, useOffset, useSort } from '../components/table.tsx'
 import { PageHeader, SearchField, StateBadge } from '../components/ui.tsx'
 import type { Action } from '../data/action.ts'
-import { type Query, useQuery, useSession, useStatus } from '../data/hooks.ts'
+import { useChoices } from '../data/choices.ts'
+import { type Query, useQuery, useSession } from '../data/hooks.ts'
 import { useParameter } from '../data/route.ts'
 import { counted, orDash, show, showTime, someOf } from '../data/text.ts'
 
@@ -100,6 +101,7 @@ function useSearch(columns: Column<Row>[], fixed: Search): Query<Found> {
 /** Lists the volumes that match the search, by name, label, policy, state, parent or peer. */
 export function VolumesPage() {
   const [parent] = useParameter('parent')
+  const choices = useChoices()
   const query = useSearch(volumeColumns, { parent: parent || undefined })
   return (
     <>
@@ -108,7 +110,7 @@ export function VolumesPage() {
         beside={<Count found={query.data} />}
       >
         <SearchField label="Search volumes" />
-        <ActionButtons actions={[createVolume(policyNames(useStatus()))]} isPrimary />
+        <ActionButtons actions={[createVolume(choices), uploadImage(choices)]} isPrimary />
       </PageHeader>
       <VolumeTable
         query={query}

@@ -6,16 +6,19 @@ import { ActionButtons } from '../actions/dialog.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Empty, Message, Meter, StateBadge, toneOf } from '../components/ui.tsx'
 import type { ClusterEvent } from '../data/client.ts'
+import { useSession } from '../data/hooks.ts'
 import { sentence, show, showTime } from '../data/text.ts'
 
 type Task = Reply<'task.show'>
 
 /** Shows each task with its progress. */
 export function TaskList({ tasks }: { tasks: readonly Task[] }) {
+  const { isScoped } = useSession()
   if (tasks.length === 0) {
     return (
       <Empty icon="tasks" title="No tasks are running">
-        Resyncs, rebuilds, drains, scrubs, merges, backups and restores appear here.
+        {isScoped ? 'Imports' : 'Resyncs, rebuilds, drains, scrubs, imports'}, merges, backups and
+        restores appear here.
       </Empty>
     )
   }
@@ -27,7 +30,7 @@ export function TaskList({ tasks }: { tasks: readonly Task[] }) {
             <strong class="kind">{task.kind.replaceAll('_', ' ')}</strong>
             <StateBadge state={task.state} />
             <span class="end">{task.total > 0 && show.percent(shareOf(task))}</span>
-            <ActionButtons actions={taskActions(task)} subject={task.id} />
+            <ActionButtons actions={taskActions(task, isScoped)} subject={task.id} />
           </div>
           <Meter share={shareOf(task)} tone={toneOf(task.state)} />
           <div class="line muted">
