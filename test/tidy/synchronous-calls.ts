@@ -15,6 +15,7 @@ const exceptions: Record<string, readonly string[]> = {
     'src/common/os/boot.ts',
     'src/common/os/floating-hosts.ts',
     'src/common/os/hypervisor.ts',
+    'src/common/os/thread-times.ts',
     'src/common/ublk-probe.ts',
     'src/daemon/api/local-users.ts',
     'src/daemon/oom-score.ts',

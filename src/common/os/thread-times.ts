@@ -1,5 +1,6 @@
-// Reads how long each thread of a process has run, and has waited for a core.
-import { readdir, readFile } from 'node:fs/promises'
+// Reads how long each thread of a process has run, and has waited for a core. The files are in memory, and
+// a pass through the thread pool would cost ten times as much as reading them.
+import { readdirSync, readFileSync } from 'node:fs'
 
 /** A thread that runs or is ready to run for this share of the time has no reserve. */
 const busyShare = 0.85
@@ -21,13 +22,11 @@ export interface ThreadLoad {
 
 /** Reads the times of each thread (Documentation/scheduler/sched-stats.rst). */
 export async function readThreads(pid: number | null): Promise<ThreadTimes[]> {
-  const threads = (await threadsOf(pid)).map(async id => {
-    const read = (name: string) => readOf(pid, id, name)
-    const [runNs = 0, waitNs = 0] = (await read('schedstat')).split(' ').map(Number)
-    const name = (await read('comm')).trim()
+  return threadsOf(pid).map(id => {
+    const [runNs = 0, waitNs = 0] = readOf(pid, id, 'schedstat').split(' ').map(Number)
+    const name = readOf(pid, id, 'comm').trim()
     return { id: Number(id), name, run_us: runNs / 1000, wait_us: waitNs / 1000 }
   })
-  return Promise.all(threads)
 }
 
 /** How often the threads of a process have waited for a core, and for how many microseconds in all. */
@@ -39,20 +38,29 @@ export interface RunQueueTimes {
 /** Sums the waits of the threads that a process has now. Without a process, both figures are 0. */
 export async function readRunQueueTimes(pid: number | null): Promise<RunQueueTimes> {
   const total = { waits: 0, waitUs: 0 }
-  for (const id of await threadsOf(pid)) {
-    const [, waitNs = 0, waits = 0] = (await readOf(pid, id, 'schedstat')).split(' ').map(Number)
+  for (const id of threadsOf(pid)) {
+    const [, waitNs = 0, waits = 0] = readOf(pid, id, 'schedstat').split(' ').map(Number)
     total.waits += waits
     total.waitUs += waitNs / 1000
   }
   return total
 }
 
-async function threadsOf(pid: number | null): Promise<string[]> {
-  return pid === null ? [] : readdir(`/proc/${pid}/task`).catch(() => [])
+function threadsOf(pid: number | null): string[] {
+  try {
+    return pid === null ? [] : readdirSync(`/proc/${pid}/task`)
+  } catch {
+    return []
+  }
 }
 
-function readOf(pid: number | null, thread: string, name: string): Promise<string> {
-  return readFile(`/proc/${pid}/task/${thread}/${name}`, 'utf8').catch(() => '')
+function readOf(pid: number | null, thread: string, name: string): string {
+  try {
+    return readFileSync(`/proc/${pid}/task/${thread}/${name}`, 'utf8')
+  } catch {
+    // The thread has ended.
+    return ''
+  }
 }
 
 /** Returns the load of each thread that is in both readings, which span at least `elapsedUs`. */
