@@ -126,6 +126,7 @@ writeFileSync(join(out, 'oclif.manifest.json'), JSON.stringify(manifest))
 await bundleForDaemon(daemonEntry, 'daemon.cjs')
 await bundleForDaemon('src/placement/plan-worker.ts', 'plan-worker.cjs')
 await bundleForDaemon('src/filesystems/guest-guard.ts', 'guest-guard.cjs')
+await bundleForDaemon('src/services/monitoring/trends/database-main.ts', 'database-main.cjs')
 await bundleForDaemon('src/images/reader-main.ts', 'reader-main.cjs')
 // These come last, because they mark the bundles as complete.
 writeFileSync(join(out, 'daemon-inputs.json'), JSON.stringify(daemonInputs))

@@ -41,7 +41,7 @@ import type { Check } from '../services/doctor/check.ts'
 import type { FloatingOperations } from '../services/failover/operations/operations.ts'
 import type { Alerts } from '../services/monitoring/alerts/alerts.ts'
 import type { SealedUrls } from '../services/monitoring/alerts/sealed-urls.ts'
-import type { TrendRecorder } from '../services/monitoring/trends/recorder.ts'
+import type { Trends } from '../services/monitoring/trends/trends.ts'
 import type { Schedules } from '../services/protection/schedules/volume-schedules.ts'
 import type { Drill } from '../services/qualify/drill.ts'
 import type { Probes } from '../services/qualify/probes.ts'
@@ -116,7 +116,7 @@ export interface Services extends FloatingOperations {
   projectMeter: ProjectMeter
   capacity: Capacity
   stats: Stats
-  trends: TrendRecorder
+  trends: Trends
   alerts: Alerts
   alertUrls: SealedUrls
   volumeSearch: VolumeSearch

@@ -58,8 +58,10 @@ export interface PeerPaths {
   importDir: string
   /** The path of the file that holds the state of the Docker volume plugin. */
   dockerFile: string
-  /** The path of the file that holds the recorded I/O, capacity and finished tasks. */
+  /** The path of the file that holds the recorded I/O and capacity. */
   trendsFile: string
+  /** The path of the file in which releases up to 3.0 have kept those. */
+  oldTrendsFile: string
   /** The path of the file that holds the times of this peer's last trims. */
   trimsFile: string
   /** The path of the file that holds the answers that the tie-breaker has given this peer. */
@@ -108,7 +110,8 @@ export function peerPaths(dir: string): PeerPaths {
     diskDir: join(dir, 'disks'),
     importDir: join(dir, 'imports'),
     dockerFile: join(dir, 'docker.json'),
-    trendsFile: join(dir, 'trends.json'),
+    trendsFile: join(dir, 'trends.db'),
+    oldTrendsFile: join(dir, 'trends.json'),
     trimsFile: join(dir, 'trims.json'),
     tieBreakFile: join(dir, 'tie-break.json'),
     portsFile: join(dir, 'ports.json'),

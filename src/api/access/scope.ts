@@ -68,6 +68,7 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'device.show': none,
   'stats.show': none,
   'trend.io': inQuery,
+  'trend.minute': inQuery,
   'volume.list': none,
   'volume.list_deleted': none,
   'task.list': none,

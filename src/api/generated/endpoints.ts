@@ -241,6 +241,8 @@ export const endpoints = {
   'stats.show': 'GET /v1/stats',
   'volume.io': 'GET /v1/volumes/:name/io',
   'trend.io': 'GET /v1/trends/io',
+  'trend.minute': 'GET /v1/trends/minute',
+  'trend.periods': 'GET /v1/trends/periods',
   'trend.capacity': 'GET /v1/trends/capacity',
   'trend.tasks': 'GET /v1/trends/tasks',
   'alert.list': 'GET /v1/alerts',

@@ -15,13 +15,15 @@ const description =
 const unlisted = [
   // The protocol between two clusters.
   /^(replica|channel)\./,
+  // The protocol between the peers that record the trends.
+  /^trend\.periods$/,
   // The steps of `shoal login`, `qualify`, `snapshot send` and `backup restore --cluster`.
   /^(sign_in|qualify|transfer|cluster_restore)\./,
   /^(backup_target\.configuration|mirror\.adopt|disk\.check_add|\w+\.compare(_\w+)?)$/,
   // What the prompts and the pages of the console are made of.
   /^(identity\.list|volume\.(search|snapshots|redundancy)|trend\.tasks|cluster\.(map|tree))$/,
   // Diagnosis and disaster recovery, whose results a person must judge.
-  /^(doctor\.show|config\.show|slow\.list|volume\.(bench|layout)|\w+\.recover(_from_disks)?)$/,
+  /^(doctor\.show|config\.show|slow\.list|trend\.minute|volume\.(bench|layout)|\w+\.recover(_from_disks)?)$/,
 ]
 
 const problem: Schema = {

@@ -1,8 +1,13 @@
 // The API routes for what the cluster has recorded: I/O, capacity and finished tasks.
 
-import { json } from 'node:stream/consumers'
 import { Type } from 'typebox'
-import { fromProblem, type Problem } from '../../common/errors.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { latestTimeMs } from '../../common/past-time.ts'
+import { findPeer } from '../../services/cluster/membership/peers.ts'
+import { projectSubject, type Subject, tiers } from '../../services/monitoring/trends/period.ts'
+import { MinuteSchema } from '../../services/monitoring/trends/schemas.ts'
+import { findProject, projectKey } from '../../state/documents/projects.ts'
+import { findIntactVolume } from '../../state/lookups.ts'
 import { requireOwnProject } from '../access/project-scope.ts'
 import { type Endpoint, fillPath, parseEndpoint } from '../endpoints.ts'
 import { define, type RouteInput } from '../route.ts'
@@ -15,6 +20,15 @@ function Column(description: string) {
   return Type.Array(Nullable(Type.Number()), { description: `${description}; null if unknown` })
 }
 
+const Time = Type.Integer({ minimum: 0, maximum: latestTimeMs, description: 'Unix ms' })
+/** The parameters that name what a request is about. It may have one of them. */
+const focus = {
+  volume: Type.Optional(Name),
+  peer: Type.Optional(Name),
+  disk: Type.Optional(Type.Integer({ minimum: 1 })),
+}
+
+const minuteEndpoint = 'GET /v1/trends/minute'
 const ioEndpoint = 'GET /v1/trends/io'
 const spaceEndpoint = 'GET /v1/trends/capacity'
 
@@ -23,27 +37,67 @@ export const trendRoutes = {
   'trend.io': define(
     {
       endpoint: ioEndpoint,
-      summary: 'Show the recorded I/O of the cluster, a project or a volume',
+      summary: 'Show the recorded I/O of the cluster, a project, a volume, a peer or a disk',
       query: Type.Object({
         range: Range,
-        volume: Type.Optional(Name),
+        ...focus,
         project: Type.Optional(Name),
       }),
       reply: Type.Object({
         time_ms: Times,
         read_iops: Column('mean'),
-        write_iops: Column('mean'),
+        write_iops: Column('mean; for a disk, its commits'),
         read_bytes: Column('mean per second'),
         write_bytes: Column('mean per second'),
         read_p99_us: Column('the highest in any 10 s'),
         write_p99_us: Column('the highest in any 10 s'),
+        read_median_us: Column('only for a disk: the highest median of its small requests'),
+        write_median_us: Column('only for a disk: the highest median of its small requests'),
+        peak_ms: Column('the minute of the step that had the highest latency'),
       }),
     },
     async input => {
-      const { range = 'hour', volume = null, project = null } = input.query
-      if (volume === null) await requireOwnProject(input, project)
-      return atRecorder(input, ioEndpoint, () => input.services.trends.io(range, volume, project))
+      const { range = 'hour', volume, project = null } = input.query
+      if (volume === undefined) await requireOwnProject(input, project)
+      const subject = await subjectOf(input)
+      return atRecorder(input, ioEndpoint, () => input.services.trends.io(range, subject))
     },
+  ),
+  'trend.minute': define(
+    {
+      endpoint: minuteEndpoint,
+      summary: 'Show one minute of the last two weeks, and whether the storage has slowed volumes',
+      query: Type.Object({
+        at_ms: Type.Optional(Type.Integer({ ...Time, description: 'default: the newest minute' })),
+        ...focus,
+      }),
+      reply: MinuteSchema,
+    },
+    async input => {
+      const { services, caller, query } = input
+      if (query.peer !== undefined || query.disk !== undefined) await requireOwnProject(input, null)
+      const subject = await subjectOf(input)
+      const read = () => services.trends.minute(query.at_ms ?? null, subject, caller.prefix)
+      return atRecorder(input, minuteEndpoint, read)
+    },
+  ),
+  'trend.periods': define(
+    {
+      endpoint: 'GET /v1/trends/periods',
+      summary:
+        'List or read the periods that this peer has recorded, for another peer that records',
+      role: 'admin',
+      query: Type.Object({
+        from_ms: Time,
+        to_ms: Time,
+        tier: Type.Optional(Type.Enum([...tiers], { description: 'without it, only list them' })),
+      }),
+      reply: Type.Object({
+        stamps: Type.Array(Type.Unknown()),
+        periods: Type.Array(Type.Unknown()),
+      }),
+    },
+    ({ services, query }) => services.trends.offer(query),
   ),
   'trend.capacity': define(
     {
@@ -99,19 +153,47 @@ export const trendRoutes = {
   ),
 }
 
-/** Runs `read` if this peer records, and otherwise relays the reply of a peer that does. */
+interface SubjectQuery {
+  volume?: string | undefined
+  project?: string | undefined
+  peer?: string | undefined
+  disk?: number | undefined
+}
+
+/**
+ * Returns what a request is about. A disk that has been removed still has its past.
+ * @throws ShoalError `not_found`; `bad_request` if it names a peer or a disk together with anything else.
+ */
+async function subjectOf({
+  services,
+  query: { volume, project, peer, disk },
+}: RouteInput<unknown, SubjectQuery, unknown>): Promise<Subject> {
+  const named = [volume ?? project, peer, disk].filter(one => one !== undefined)
+  if (named.length > 1)
+    throw new ShoalError('bad_request', 'name only one of volume, project, peer and disk')
+  const state = await services.cluster.state()
+  if (volume !== undefined) return { kind: 'volume', id: findIntactVolume(state, volume).id }
+  if (project !== undefined) return projectSubject(projectKey(findProject(state, project)))
+  if (peer !== undefined) return { kind: 'peer', id: findPeer(state, peer).id }
+  return disk === undefined ? { kind: 'cluster', id: 0 } : { kind: 'disk', id: disk }
+}
+
+/** Runs `read` if this peer records, and otherwise relays the reply of the first recorder that works. */
 async function atRecorder<T>(
   { services, caller, query, signal }: RouteInput<unknown, Record<string, unknown>, unknown>,
   endpoint: Endpoint,
   read: () => Promise<T>,
 ): Promise<T> {
-  const [peer] = await services.trends.otherRecorders()
+  const peers = await services.trends.recordersToAsk()
   // Two peers that disagree about the recorders must not pass a request back and forth.
-  if (peer === undefined || caller.via !== null) return read()
+  if (peers.length === 0 || caller.via !== null) return read()
   const url = fillPath(parseEndpoint(endpoint).path, { query })
-  const request = { method: 'GET', url, body: undefined, caller, signal }
-  const response = (await services.forwarder.send(peer, request))!
-  const reply = await json(response)
-  if (response.statusCode !== 200) throw fromProblem(reply as Problem)
-  return reply as T
+  for (const peer of peers.slice(0, -1)) {
+    try {
+      return await services.forwarder.get<T>(peer, { url, caller, signal })
+    } catch (thrown) {
+      if (signal.aborted || !(thrown instanceof ShoalError)) throw thrown
+    }
+  }
+  return services.forwarder.get<T>(peers.at(-1)!, { url, caller, signal })
 }

@@ -61,7 +61,8 @@ export function formatTop(stats: Stats, view: TopView, order: TopOrder): string 
   return `io  ${formatIoLine(stats)}\n\n${formatView(stats, view, order)}`
 }
 
-function formatView(
+/** Formats one table of `shoal top`. */
+export function formatView(
   { volumes, disks, peers, projects }: Stats,
   view: TopView,
   order: TopOrder,

@@ -54,7 +54,6 @@ import { floatingOperations } from '../../services/failover/operations/operation
 import { Alerts } from '../../services/monitoring/alerts/alerts.ts'
 import { deliver } from '../../services/monitoring/alerts/channels.ts'
 import { SealedUrls } from '../../services/monitoring/alerts/sealed-urls.ts'
-import { TrendRecorder } from '../../services/monitoring/trends/recorder.ts'
 import type { SiteContext } from '../../services/protection/jobs/job.ts'
 import { Schedules } from '../../services/protection/schedules/volume-schedules.ts'
 import { Drill } from '../../services/qualify/drill.ts'
@@ -113,6 +112,7 @@ import { type Connect, dialPartner } from './partner-client.ts'
 import { readStatus, type StatusInit } from './status.ts'
 import { taskServices } from './task-services.ts'
 import { topologyMap } from './topology-map.ts'
+import { trendService } from './trend-service.ts'
 
 const fenceTimeoutMs = 30_000
 
@@ -172,6 +172,7 @@ export function buildServices(init: ServicesInit): Services {
     diskHealth,
     policies: new Policies(cluster, presenceOf),
     ...monitoringServices(init, capacity, usage),
+    trends: trendService(init, () => services),
     volumes,
     compression: new Compression(cluster),
     recycleBin,
@@ -335,7 +336,7 @@ function attachmentServices(init: ServicesInit, forwarder: Forwarder) {
 
 /** Creates the services that measure the cluster and report on it. */
 function monitoringServices(init: ServicesInit, capacity: Capacity, usage: MeasureVolumes) {
-  const { cluster, clock, paths, peer, self } = init
+  const { cluster, clock, peer, self } = init
   const stats = statsService(init)
   const urls = new SealedUrls(cluster, { deliver, random: systemRandom, selfId: () => peer.peerId })
   return {
@@ -344,14 +345,6 @@ function monitoringServices(init: ServicesInit, capacity: Capacity, usage: Measu
     scrubSchedule: new ScrubSchedule(cluster, clock),
     alertUrls: urls,
     alerts: new Alerts(cluster, { urls, random: systemRandom, peerName: self.peerName }),
-    trends: new TrendRecorder({
-      cluster,
-      clock,
-      path: paths.trendsFile,
-      selfId: () => peer.peerId,
-      measure: windowMs => stats.measure(windowMs),
-      capacity: () => capacity.ofPolicies(),
-    }),
     volumeSearch: new VolumeSearch(cluster, {
       clock,
       presenceOf: id => peer.presenceOf(id),

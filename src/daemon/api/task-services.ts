@@ -105,8 +105,8 @@ export function taskServices(init: ServicesInit, parts: Parts) {
   }
 }
 
-/** The caller in whose name a task passes a request on to another peer. */
-const daemon: Caller = {
+/** The caller in whose name the daemon itself sends a request to another peer. */
+export const daemon: Caller = {
   token: null,
   tokenHash: null,
   ancestor: null,

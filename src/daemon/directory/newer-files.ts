@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import type { Log } from '../../common/log.ts'
 import { fileVersion, parseFile } from './peer-file.ts'
 
-const replaceableFiles = ['scrubs.json', 'docker.json', 'trends.json']
+const replaceableFiles = ['scrubs.json', 'docker.json']
 
 /**
  * Renames each file of the peer directory that a newer release has written, in a format that this

@@ -14,9 +14,13 @@ export function withNamedSubjects(state: ClusterState, events: EventRecord[]): E
 }
 
 /** Returns the events about the volumes whose names begin with `prefix`. */
-export function eventsWithin(prefix: string, state: ClusterState): EventRecord[] {
+export function eventsWithin(
+  prefix: string,
+  state: ClusterState,
+  events: readonly EventRecord[] = state.events,
+): EventRecord[] {
   const volumes = state.volumes.filter(one => one.name.startsWith(prefix))
   const subjects = new Set(volumes.map(one => `volume ${one.id}`))
   // A message without the prefix is from the time before its volume was renamed into the project.
-  return state.events.filter(one => subjects.has(one.subject) && one.message.includes(prefix))
+  return events.filter(one => subjects.has(one.subject) && one.message.includes(prefix))
 }

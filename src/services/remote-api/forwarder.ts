@@ -5,8 +5,9 @@
 
 import { once } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
+import { json } from 'node:stream/consumers'
 import { connect, type TLSSocket } from 'node:tls'
-import { repeatAdvised, ShoalError } from '../../common/errors.ts'
+import { fromProblem, type Problem, repeatAdvised, ShoalError } from '../../common/errors.ts'
 import { parseHostPort } from '../../common/host-port.ts'
 import type { Caller } from '../../common/roles.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -86,6 +87,20 @@ export class Forwarder {
         .on('error', error => reject(connectionLost(name, error)))
         .end(body)
     })
+  }
+
+  /**
+   * Sends a GET request to another peer, and returns its JSON reply.
+   * @throws ShoalError as `send` does, and the error of that peer.
+   */
+  async get<T>(
+    name: string,
+    request: Pick<ForwardedRequest, 'url' | 'caller' | 'signal'>,
+  ): Promise<T> {
+    const response = (await this.send(name, { ...request, method: 'GET', body: undefined }))!
+    const reply = await json(response)
+    if (response.statusCode !== 200) throw fromProblem(reply as Problem)
+    return reply as T
   }
 
   /**

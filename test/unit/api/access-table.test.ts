@@ -46,6 +46,7 @@ const named: Record<string, (v: string) => { query?: string; body?: object; path
   'volume.space': path => [{ path }],
   'volume.snapshots': path => [{ path }],
   'trend.io': v => [{ query: `volume=${v}` }],
+  'trend.minute': v => [{ query: `volume=${v}` }],
   'volume.set': path => [{ path, body: { shared: true } }],
   'volume.set_policy': path => [{ path, body: { policy } }],
   'volume.encrypt': path => [{ path }],

@@ -149,9 +149,9 @@ list('a replaceable file of a newer version is renamed, with one warning', async
   assert.equal(readdirSync(dir), ['scrubs.json.v2'])
   assert.is(readFileSync(`${scrubs}.v2`, 'utf8'), '{"version":2,"pools":[]}')
   assert.is(warnings.length, 1)
-  for (const name of ['docker.json', 'trends.json']) writeFileSync(join(dir, name), '{"version":3}')
+  writeFileSync(join(dir, 'docker.json'), '{"version":3}')
   await preserveNewerFiles(dir, log)
-  assert.equal(readdirSync(dir), ['docker.json.v3', 'scrubs.json.v2', 'trends.json.v3'])
+  assert.equal(readdirSync(dir), ['docker.json.v3', 'scrubs.json.v2'])
 })
 
 list.run()

@@ -91,8 +91,10 @@ test('a token with only a prefix has the rights of a project without targets, an
       await stage.call(cluster, 'project.show', { params }, token),
       await stage.call(cluster, 'trend.io', { query: { project: 'shop' } }, token),
       await stage.call(cluster, 'trend.io', {}, token),
+      await stage.call(cluster, 'trend.io', { query: { disk: 1 } }, token),
+      await stage.call(cluster, 'trend.minute', { query: { disk: 1 } }, token),
     ].map(one => one.outcome === 'refused' && one.error.code)
-    assert.equal(codes, ['denied', 'not_found', 'not_found', 'denied'])
+    assert.equal(codes, ['denied', 'not_found', 'not_found', 'denied', 'denied', 'denied'])
   }))
 
 test('a schedule names the volumes that it skips, warns until that is decided, and can cover all projects', () =>

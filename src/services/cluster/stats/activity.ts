@@ -6,6 +6,8 @@ import type {
   DiskCounters,
   IoCounters,
   OpCounters,
+  PathReport,
+  SlowOperation,
   StageCounters,
   VolumeCounters,
 } from '../../../data/protocol.ts'
@@ -45,6 +47,26 @@ export interface DiskActivity {
   write_us: number
 }
 
+/** A request that took 10 ms or more, with the time that it spent in each stage. */
+export type SlowRequest = Pick<
+  SlowOperation,
+  | 'volume'
+  | 'op'
+  | 'length'
+  | 'total_us'
+  | 'throttled_us'
+  | 'queued_us'
+  | 'waited_disk'
+  | 'waited_us'
+>
+
+/** The way from the measuring peer to `peer`. It is faulty if it is lossy, narrow or relayed. */
+export interface LinkActivity {
+  peer: number
+  rtt_us: number
+  is_faulty: boolean
+}
+
 /** What one peer did in an interval of `seconds`. */
 export interface Activity {
   seconds: number
@@ -52,6 +74,10 @@ export interface Activity {
   disks: DiskActivity[]
   /** The threads of the data process that had no reserve. */
   saturated_threads?: ThreadLoad[]
+  /** The slowest requests. Release 3.0 sends neither these nor the links. */
+  slowest?: SlowRequest[]
+  /** The links to the other peers, if requests have waited for a disk. */
+  links?: LinkActivity[]
 }
 
 type Baseline = Pick<VolumeCounters, 'read' | 'write' | 'errors' | 'stages'>
@@ -81,6 +107,29 @@ export function activityBetween(before: IoCounters, after: IoCounters, seconds: 
       return first ? [diskActivity(first, one)] : []
     }),
   }
+}
+
+/** Returns up to `count` of the slowest requests, slowest first, of which one volume has at most three. */
+export function slowestOf<T extends { volume: unknown; total_us: number }>(
+  requests: readonly T[],
+  count: number,
+): T[] {
+  const slowestFirst = (a: T, b: T) => b.total_us - a.total_us
+  const byVolume = Map.groupBy(requests.toSorted(slowestFirst), one => one.volume)
+  return [...byVolume.values()]
+    .flatMap(own => own.slice(0, 3))
+    .sort(slowestFirst)
+    .slice(0, count)
+}
+
+/** Describes the links of a peer by their slowest path in use. */
+export function linksOf(paths: readonly PathReport[]): LinkActivity[] {
+  const used = paths.filter(one => one.state === 'active')
+  return [...Map.groupBy(used, one => one.to)].map(([peer, own]) => ({
+    peer,
+    rtt_us: Math.max(...own.map(one => one.rtt_us ?? 0)),
+    is_faulty: own.some(one => one.relay !== null || (one.fault ?? 'down') !== 'down'),
+  }))
 }
 
 /** Returns the sum of `values`, which is 0 if there are none. */

@@ -18,7 +18,7 @@ export type Delay = Static<typeof DelaySchema>
  * The share of the requests in which one disk must be the slowest, so that it is named as their
  * delay. With two replicas of equal speed, each is the slower one half of the time.
  */
-const singleDiskShareMin = 0.75
+export const singleDiskShareMin = 0.75
 
 /**
  * Returns what causes most of a volume's latency. Returns null if no request has completed.

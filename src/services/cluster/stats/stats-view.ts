@@ -137,7 +137,7 @@ function rateOf(volumes: readonly Measured[], kind: 'read' | 'write'): Rate {
  * Returns a percentile of the latency in microseconds, or null without requests. It merges the
  * histograms, because percentiles themselves cannot be averaged.
  */
-function quantileUs(all: readonly Completed[], share: number): number | null {
+export function quantileUs(all: readonly Completed[], share: number): number | null {
   const counts = new Map<number, number>()
   for (const [text, count] of all.flatMap(one => Object.entries(one.buckets))) {
     const bound = text === '+Inf' ? Number.POSITIVE_INFINITY : Number(text)
@@ -149,6 +149,13 @@ function quantileUs(all: readonly Completed[], share: number): number | null {
     rank -= count
   }
   return null
+}
+
+/** Returns a latency that the slowest request has exceeded, in microseconds, or 0 without requests. */
+export function longestUs(all: readonly Completed[]): number {
+  const bounds = all.flatMap(one => Object.keys(one.buckets))
+  const lower = bounds.map(text => (text === '+Inf' ? boundMax : Number(text) / 2))
+  return Math.round(1e6 * lower.reduce((a, b) => Math.max(a, b), 0))
 }
 
 function toTenths(value: number): number {

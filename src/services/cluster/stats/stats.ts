@@ -1,16 +1,18 @@
 // Measures the I/O of the whole cluster on request. Every peer reads its counters at the start and at
-// the end of the same interval, and keeps nothing between two requests.
+// the end of the same interval.
 
 import type { Clock } from '../../../common/clock.ts'
 import { isSaturated, loadsBetween, type ThreadTimes } from '../../../common/os/thread-times.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
+import type { IoCounters } from '../../../data/protocol.ts'
 import { type ClusterState, type PeerRecord, peerName, pgsOf } from '../../../data/state.ts'
 import { projectLookup } from '../../../state/documents/projects.ts'
 import { isTrusted } from '../../../state/grants.ts'
 import { findVolume } from '../../../state/lookups.ts'
-import { type Activity, activityBetween } from './activity.ts'
+import { type Activity, activityBetween, linksOf, slowestOf } from './activity.ts'
 import { deepQueueMin, type LimitingThread, limitingThread } from './limiting-thread.ts'
 import {
+  longestUs,
   onlyVolumes,
   type PeerReport,
   type StatsView,
@@ -26,6 +28,18 @@ export const windowMsLimits = { minimum: 100, maximum: 10_000 } as const
 const recentMs = 5_000
 /** The length of the measurement that is taken if there is no current one. */
 const substituteMs = 200
+/** The age up to which a reading is used again, as a share of the interval. */
+const sharedReadingShare = 0.02
+/** The lower bound of the latency bucket in which the data process's log of slow requests begins. */
+const slowUsMin = 8_192
+/** The size of that log, and how many of its requests a peer reports. */
+const slowRequests = { logged: 256, reported: 10 }
+
+/** A reading of this peer's counters, and its monotonic time. */
+interface Reading {
+  atMs: number
+  values: Promise<[IoCounters, ThreadTimes[]]>
+}
 
 /** Dependencies of `Stats`. */
 export interface StatsInit {
@@ -42,6 +56,7 @@ export class Stats {
   readonly #cluster: ClusterPort
   readonly #init: StatsInit
   #latest: { view: StatsView; atMs: number } | undefined
+  #reading: Reading | undefined
 
   constructor(cluster: ClusterPort, init: StatsInit) {
     this.#cluster = cluster
@@ -55,13 +70,18 @@ export class Stats {
    */
   async measure(windowMs: number, prefix: string | null = null): Promise<StatsView> {
     const state = await this.#cluster.state()
-    const peers = state.peers.filter(peer => peer.state !== 'out' && isTrusted(peer))
-    const all = await this.#collect(peers, windowMs)
+    const all = await this.survey(state, windowMs)
     const reports = prefix === null ? all : onlyVolumes(all, name => name.startsWith(prefix))
     const projectOf = projectLookup(state)
     const view = statsView(reports, diskOwners(state), name => projectOf(name)?.name)
     if (prefix === null) this.#latest = { view, atMs: this.#init.clock.monotonicMs() }
     return view
+  }
+
+  /** Measures all peers of `state` for `windowMs`, and returns their reports. */
+  survey(state: ClusterState, windowMs: number): Promise<PeerReport[]> {
+    const peers = state.peers.filter(peer => peer.state !== 'out' && isTrusted(peer))
+    return this.#collect(peers, windowMs)
   }
 
   /**
@@ -119,25 +139,55 @@ export class Stats {
    */
   async measureLocal(windowMs: number): Promise<Activity> {
     const waitMs = Math.min(Math.max(windowMs, windowMsLimits.minimum), windowMsLimits.maximum)
-    const first = await this.#read()
-    await new Promise<void>(resolve => this.#init.clock.after(waitMs, resolve))
-    const second = await this.#read()
+    const { clock } = this.#init
+    const [startMs, dueMs] = [clock.nowMs(), clock.monotonicMs() + waitMs]
+    const first = this.#read(waitMs)
+    const [before, threadsBefore] = await first.values
+    // A slow reading does not shift the end, unless it has taken most of the interval.
+    const leftMs = Math.max(dueMs - clock.monotonicMs(), waitMs / 2)
+    await new Promise<void>(resolve => clock.after(leftMs, resolve))
+    const second = this.#read(waitMs)
+    const [after, threadsAfter] = await second.values
     const ms = second.atMs - first.atMs
-    const saturated_threads = loadsBetween(first.threads, second.threads, ms * 1000).filter(
+    const activity = activityBetween(before, after, ms / 1000)
+    const saturated_threads = loadsBetween(threadsBefore, threadsAfter, ms * 1000).filter(
       isSaturated,
     )
-    return { ...activityBetween(first.counters, second.counters, ms / 1000), saturated_threads }
+    return { ...activity, saturated_threads, ...(await this.#readWaits(activity, startMs)) }
   }
 
   /**
    * Reads this peer's I/O counters with the current time. It takes the time first, because the
-   * volumes are read before the stores, which can be slow.
+   * volumes are read before the stores, which can be slow. The recorders measure the same intervals, one
+   * after the other, so one reading serves as the end and the start of all of them.
    */
-  async #read() {
+  #read(windowMs: number): Reading {
     const atMs = this.#init.clock.monotonicMs()
-    const reading = this.#cluster.data.request('counters.get', {})
-    const [counters, threads] = await Promise.all([reading, this.#init.threads()])
-    return { counters, threads, atMs }
+    if (!this.#reading || atMs - this.#reading.atMs > sharedReadingShare * windowMs) {
+      const counters = this.#cluster.data.request('counters.get', {})
+      this.#reading = { atMs, values: Promise.all([counters, this.#init.threads()]) }
+    }
+    return this.#reading
+  }
+
+  /** Reads the slow requests since `startMs` and the state of the links, if requests have waited at all. */
+  async #readWaits(
+    { volumes }: Activity,
+    startMs: number,
+  ): Promise<Pick<Activity, 'slowest' | 'links'>> {
+    const { data } = this.#cluster
+    const hasSlow = longestUs(volumes.flatMap(one => [one.read, one.write])) >= slowUsMin
+    const hasWaited = volumes.some(one => Object.values(one.stages.awaited_us).some(Boolean))
+    const [logged, paths] = await Promise.all([
+      hasSlow ? data.request('slow.list', { limit: slowRequests.logged }).catch(() => []) : [],
+      hasWaited ? data.request('net.paths', { elsewhere: false }).catch(() => []) : [],
+    ])
+    const recent = logged.filter(one => one.at_ms >= startMs)
+    const slowest = slowestOf(recent, slowRequests.reported).map(one => {
+      const { volume, op, length, total_us, throttled_us, queued_us, waited_disk, waited_us } = one
+      return { volume, op, length, total_us, throttled_us, queued_us, waited_disk, waited_us }
+    })
+    return { slowest, links: linksOf(paths) }
   }
 }
 

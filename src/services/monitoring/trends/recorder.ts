@@ -1,152 +1,62 @@
-// Records the I/O and the capacity of the whole cluster, for the console's charts
-// (docs/internals/health.md). It owns the file `trends.json`. Only the three oldest peers record; the API
-// of the others asks one of them.
+// Records the I/O and the capacity of the whole cluster, minute by minute (docs/internals/health.md). It
+// owns the minutes that are not stored yet. Only the three oldest peers record.
 
-import { readFile } from 'node:fs/promises'
-import type { Clock } from '../../../common/clock.ts'
-import { type Loops, stateAgeMsMax } from '../../../common/loop.ts'
-import { replaceFile } from '../../../common/os/replace-file.ts'
+import { stateAgeMsMax } from '../../../common/loop.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { ClusterState, PeerRecord } from '../../../data/state.ts'
-import { findProject, projectKey, projects } from '../../../state/documents/projects.ts'
-import { findIntactVolume } from '../../../state/lookups.ts'
-import { attachedVolumes } from '../../../state/volume-subsets.ts'
 import type { CapacityReport } from '../../cluster/capacity/capacity.ts'
-import type { StatsView } from '../../cluster/stats/stats-view.ts'
-import {
-  addSample,
-  forecast,
-  ioColumns,
-  type Range,
-  ranges,
-  type Series,
-  type Space,
-  spaceColumns,
-  writesSince,
-} from './series.ts'
+import type { PeerReport } from '../../cluster/stats/stats-view.ts'
+import { OpenMinute } from './open-minute.ts'
+import { type Details, minuteMs, type Space, startOf, summaryMs } from './period.ts'
+import { sampleOf, waitingVolumes } from './sample.ts'
+import type { TrendStore } from './store.ts'
 
 /** Dependencies of `TrendRecorder`. */
 export interface RecorderInit {
   cluster: ClusterPort
-  clock: Clock
-  path: string
   selfId: () => number | null
-  measure: (windowMs: number) => Promise<StatsView>
+  /** Measures all peers for `windowMs`. */
+  survey: (state: ClusterState, windowMs: number) => Promise<PeerReport[]>
   capacity: () => Promise<Omit<CapacityReport, 'recycle_bin'>>
-}
-
-/** The contents of the trends file: the recorded I/O and capacity. */
-interface Recorded {
-  version: 1
-  cluster_id: string
-  series: Series
+  /** Lists the tasks that are running. */
+  tasks: () => Promise<Details['tasks']>
 }
 
 const recordersMax = 3
-const spaceMs = 60_000
-/** The interval at which the recording is saved. A crash loses at most this much of it. */
-const saveMs = 300_000
 /**
- * The delay before a failed save is repeated. The failure is a warning of the status, which must
- * end soon after the system disk works again.
+ * The length of a sample. All recorders begin theirs at the same cluster times, so that a peer reads
+ * its counters once for all of them.
  */
-const saveRetryMs = 10_000
+export const sampleMs = 10_000
+const sampleMsMin = 1_000
+/** The most minutes that wait in memory while the database cannot be written. */
+const unsavedMax = 30
 
 /** Returns the peers that record the trends of I/O and capacity, oldest first. */
 export function recordersOf({ peers }: ClusterState): PeerRecord[] {
   return peers.filter(peer => !peer.client && peer.state !== 'out').slice(0, recordersMax)
 }
 
-/**
- * Records the cluster's I/O and capacity over time, and answers queries about them.
- */
+/** Takes the samples, and saves their minutes. `Trends` runs its loops. */
 export class TrendRecorder {
   readonly #init: RecorderInit
-  #recorded: Recorded | null = null
-  #loading: Promise<void> | undefined
-  #saving: Promise<void> = Promise.resolve()
-  #spaceDueMs = 0
+  readonly #store: TrendStore
+  #clusterId = ''
+  #minute: OpenMinute | undefined
+  /** The minutes that have changed since they were last saved, oldest first. */
+  #unsaved = new Set<OpenMinute>()
+  #waiting: ReadonlySet<string> = new Set()
+  /** The minute and the kind of activity for which the tasks were last listed. */
+  #listedFor = ''
+  #tidiedMs = -1
 
-  constructor(init: RecorderInit) {
+  constructor(init: RecorderInit, store: TrendStore) {
     this.#init = init
+    this.#store = store
   }
 
-  /** Starts the recording, and returns the function that saves it a last time. */
-  start(loops: Loops): () => Promise<void> {
-    const pass = () => this.#save().then(() => saveMs)
-    const saving = loops.create({ task: 'save the trends', pass, retryMs: saveRetryMs })
-    saving.wake(saveMs)
-    loops.repeat('record the I/O', ranges.hour.stepMs, () => this.#sample())
-    return () => loops.attempt('save the trends', () => this.#save())
-  }
-
-  /** Returns the names of the peers to ask instead, or none if this peer records. */
-  async otherRecorders(): Promise<string[]> {
-    const recorders = recordersOf(await this.#init.cluster.state())
-    if (recorders.some(peer => peer.id === this.#init.selfId())) return []
-    return recorders.filter(peer => peer.state !== 'down').map(peer => peer.name)
-  }
-
-  /**
-   * Returns the recorded I/O in a range of time, for one volume, one project or the cluster.
-   * @throws ShoalError `not_found` for an unknown volume or project.
-   */
-  async io(range: Range, volume: string | null, project: string | null = null) {
-    const state = await this.#init.cluster.state()
-    const ofProject = project === null ? null : projectKey(findProject(state, project))
-    const id = volume === null ? ofProject : findIntactVolume(state, volume).id
-    return ioColumns((await this.#open(state)).series, range, id)
-  }
-
-  /** Returns the writes from the cluster time `sinceMs` on, or undefined if this peer does not record. */
-  async writesSince(sinceMs: number) {
-    const state = await this.#stateIfRecording()
-    if (!state) return undefined
-    const { series } = await this.#open(state)
-    return { sinceMs, ...writesSince(series, sinceMs, await this.#init.cluster.nowMs()) }
-  }
-
-  /** Returns the history and the forecast of each policy. */
-  async space(range: Range) {
-    const state = await this.#init.cluster.state()
-    const { series } = await this.#open(state)
-    return state.policies.map(({ id, name }) => ({
-      policy: name,
-      ...spaceColumns(series, range, id),
-      ...forecast(series, id),
-    }))
-  }
-
-  async #sample(): Promise<void> {
-    const { cluster, measure } = this.#init
-    const state = await this.#stateIfRecording()
-    if (!state) return
-    const [stats, space] = await Promise.all([measure(ranges.hour.stepMs), this.#readSpace(state)])
-    const attached = attachedVolumes(state)
-    const volumeIds = new Map(attached.map(({ name, id }) => [name, id]))
-    const projectKeys = new Map(
-      [...projects.all(state)].map(([name, one]) => [name, projectKey(one)]),
-    )
-    const { series } = await this.#open(state)
-    addSample(series, { timeMs: await cluster.nowMs(), stats, volumeIds, projectKeys, space })
-  }
-
-  async #readSpace(state: ClusterState): Promise<Space | null> {
-    const { clock, capacity } = this.#init
-    if (clock.monotonicMs() < this.#spaceDueMs) return null
-    this.#spaceDueMs = clock.monotonicMs() + spaceMs
-    const report = await capacity().catch(() => null)
-    if (!report) return null
-    const policies: Space['policies'] = {}
-    for (const { name, used, available } of report.policies) {
-      const id = state.policies.find(policy => policy.name === name)?.id
-      if (id !== undefined && used !== null && available !== null)
-        policies[id] = { used, available }
-    }
-    return { raw: report.raw.total, policies }
-  }
-
-  async #stateIfRecording(): Promise<ClusterState | null> {
+  /** Returns the cluster state, or null if this peer does not record. */
+  async stateIfRecording(): Promise<ClusterState | null> {
     const { cluster, selfId } = this.#init
     if (selfId() === null) return null
     const state = await cluster.state(stateAgeMsMax)
@@ -154,29 +64,94 @@ export class TrendRecorder {
   }
 
   /**
-   * Returns the recording, which is read from its file once. A file that is unreadable or belongs
-   * to another cluster is replaced by an empty recording.
+   * Begins to measure the cluster until the next multiple of `sampleMs`. The next sample must begin then,
+   * and not wait for a peer that replies late: the seconds between them would be those of a failure.
+   * @returns The delay of the next sample, and a promise that says whether this one has ended a minute.
    */
-  async #open({ cluster_id }: ClusterState): Promise<Recorded> {
-    this.#loading ??= readFile(this.#init.path, 'utf8')
-      .then(text => {
-        this.#recorded = JSON.parse(text)
-      })
-      .catch(() => undefined)
-    await this.#loading
-    if (this.#recorded?.version !== 1 || this.#recorded.cluster_id !== cluster_id) {
-      const series = { hour: [], day: [], month: [] }
-      this.#recorded = { version: 1, cluster_id, series }
-    }
-    return this.#recorded
+  async begin(): Promise<{ delayMs: number; ended?: Promise<boolean> }> {
+    const state = await this.stateIfRecording()
+    if (!state) return { delayMs: sampleMs }
+    const nowMs = await this.#init.cluster.nowMs()
+    const delayMs = sampleMs - (nowMs % sampleMs)
+    if (delayMs < sampleMsMin) return { delayMs }
+    return { delayMs, ended: this.#sample(state, nowMs, delayMs) }
   }
 
-  #save(): Promise<void> {
-    const write = async () => {
-      const isEmpty = !this.#recorded || this.#recorded.series.month.length === 0
-      if (!isEmpty) await replaceFile(this.#init.path, JSON.stringify(this.#recorded), 0o600)
+  async #sample(before: ClusterState, nowMs: number, windowMs: number): Promise<boolean> {
+    const { cluster, survey } = this.#init
+    const minute = this.#minuteAt(before, nowMs)
+    // The capacity and the tasks are added whenever they arrive, so that they cannot delay a sample.
+    if (!minute.space) void this.#addSpace(minute, before, nowMs)
+    const reports = await survey(before, windowMs)
+    const state = await cluster.state(stateAgeMsMax).catch(() => before)
+    if (before.cluster_id !== this.#clusterId) return false
+    const seconds = windowMs / 1000
+    const sample = sampleOf({ before, state, reports, seconds, waiting: this.#waiting })
+    this.#waiting = waitingVolumes(reports)
+    if (sample.pools.size > 0) void this.#addTasks(minute, sample.isCopying)
+    minute.add(sample)
+    minute.takeEvents(state.events)
+    this.#unsaved = new Set([...this.#unsaved.add(minute)].slice(-unsavedMax))
+    return this.#unsaved.size > 1 || (nowMs + windowMs) % minuteMs === 0
+  }
+
+  /**
+   * Stores all that has been recorded, including the minute that has not ended.
+   * @throws ShoalError `io` or `timeout`.
+   */
+  async save(): Promise<void> {
+    const minutes = [...this.#unsaved]
+    if (minutes.length === 0) return
+    this.#unsaved = new Set()
+    const call = this.#store.of(this.#clusterId)
+    try {
+      await call(
+        'put',
+        minutes.map(one => one.period()),
+      )
+    } catch (thrown) {
+      this.#unsaved = new Set([...minutes, ...this.#unsaved])
+      throw thrown
     }
-    this.#saving = this.#saving.then(write, write)
-    return this.#saving
+  }
+
+  /** Sums up and expires the stored minutes, once in every two hours. Throws like `save`. */
+  async tidy(): Promise<void> {
+    const untilMs = this.#minute && startOf(this.#minute.timeMs, summaryMs)
+    if (untilMs === undefined || untilMs === this.#tidiedMs) return
+    await this.#store.of(this.#clusterId)('tidy', untilMs)
+    this.#tidiedMs = untilMs
+  }
+
+  #minuteAt({ cluster_id }: ClusterState, nowMs: number): OpenMinute {
+    if (cluster_id !== this.#clusterId) {
+      this.#clusterId = cluster_id
+      this.#minute = undefined
+      this.#unsaved = new Set()
+    }
+    const timeMs = startOf(nowMs, minuteMs)
+    if (this.#minute?.timeMs !== timeMs) this.#minute = new OpenMinute(timeMs)
+    return this.#minute
+  }
+
+  /** Lists the tasks once in each minute with I/O, and again when copies begin or end. */
+  async #addTasks(minute: OpenMinute, isCopying: boolean): Promise<void> {
+    const occasion = `${minute.timeMs} ${isCopying}`
+    if (occasion === this.#listedFor) return
+    this.#listedFor = occasion
+    minute.addTasks(await this.#init.tasks().catch(() => []))
+    this.#unsaved.add(minute)
+  }
+
+  async #addSpace(minute: OpenMinute, state: ClusterState, at_ms: number): Promise<void> {
+    const report = await this.#init.capacity().catch(() => null)
+    if (!report) return
+    const policies: Space['policies'] = {}
+    for (const { name, used, available } of report.policies) {
+      const id = state.policies.find(policy => policy.name === name)?.id
+      if (id !== undefined && used !== null && available !== null)
+        policies[id] = { used, available }
+    }
+    minute.space = { at_ms, raw: report.raw.total, policies }
   }
 }
