@@ -22,6 +22,7 @@ import { editAction, switchField } from '../../../src/clients/web/data/edit.ts'
 import { failureDomains } from '../../../src/clients/web/data/failure-domains.ts'
 import { adviceInTermsOf, inTermsOfForm } from '../../../src/clients/web/data/form-errors.ts'
 import { historyMs, IoHistory } from '../../../src/clients/web/data/io-history.ts'
+import { spikesOf } from '../../../src/clients/web/data/spikes.ts'
 import { sentence, splitCommands, withoutRoutes } from '../../../src/clients/web/data/text.ts'
 import { ShoalError } from '../../../src/common/errors.ts'
 import { worstFirst } from '../../../src/common/incidents.ts'
@@ -67,9 +68,15 @@ test('peers are grouped by zone and rack, in natural order', () => {
   )
 })
 
+test('a spike is a peak that stands out from its line, and one time has only its highest', () => {
+  const reads = [300, 300, 2_000, null, 300, 900]
+  const writes = [2_000, 3_000, 90_000, 40_000, 2_000, 7_000]
+  assert.equal(spikesOf([reads, writes, []]), [{ line: 1, index: 2, value: 90_000 }])
+})
+
 test('the history is bounded and ordered, and shows missing samples as gaps', () => {
   const history = new IoHistory(2_000)
-  const known = () => history.series().map(({ timeMs, io }) => (io ? timeMs : null))
+  const known = () => history.samples.map(({ timeMs, stats }) => (stats ? timeMs : null))
   const idle = statsView([])
   for (const timeMs of [1_000, 3_000, 60_000]) history.add(timeMs, idle)
   history.add(62_000, null)

@@ -1,7 +1,9 @@
-// A line chart over time, drawn by uPlot, with a legend that follows the pointer.
+// A line chart over time, drawn by uPlot, with a legend that follows the pointer. It marks spikes, and
+// reports a click on a point.
 import type { ComponentChildren } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import uPlot from 'uplot'
+import type { Spike } from '../data/spikes.ts'
 import { orDash, showTime } from '../data/text.ts'
 import { Card } from './ui.tsx'
 
@@ -22,10 +24,21 @@ interface ChartProps {
   data: uPlot.AlignedData
   /** The values for the legend while the pointer is elsewhere. */
   current: (number | null)[]
+  /** The points that get a mark. A click near one counts for it. */
+  spikes?: Spike[]
+  /** The time in Unix seconds that is marked with a line. */
+  selected?: number | undefined
+  /** Called with the index of the point that was clicked. */
+  onPick?: (index: number) => void
   children?: ComponentChildren
 }
 
+/** The properties that the plot reads whenever it draws or is clicked. */
+type Marks = Pick<ChartProps, 'spikes' | 'selected' | 'onPick'>
+
 const height = 150
+/** The distance in CSS pixels within which a click counts for a spike. A finger is not precise. */
+const snapPixels = 12
 /** A chart shows at least this time, and widens as the history grows. */
 const spanSecondsMin = 60
 const daySeconds = 86_400
@@ -40,13 +53,17 @@ const tickSeconds = [
 ]
 
 /** A card with the chart, followed by `children`. */
-export function Chart({ title, figure, data, current, children }: ChartProps) {
+export function Chart({ title, figure, data, current, children, ...rest }: ChartProps) {
+  const marks = useRef<Marks>(rest)
+  marks.current = rest
   const host = useRef<HTMLDivElement>(null)
   const plot = useRef<uPlot>(null)
   const [hovered, setHovered] = useState<number | null>(null)
   useEffect(() => {
     const element = host.current!
     const created = new uPlot(plotOptions(figure, element, setHovered), data, element)
+    created.hooks.draw = [() => drawMarks(created, figure, marks.current)]
+    created.over.addEventListener('click', event => pick(created, event, marks.current))
     const resizes = new ResizeObserver(() =>
       created.setSize({ width: element.clientWidth, height }),
     )
@@ -69,10 +86,54 @@ export function Chart({ title, figure, data, current, children }: ChartProps) {
           </div>
         ))}
       </dl>
-      <div class="plot" ref={host} />
+      <div class={rest.onPick ? 'plot pickable' : 'plot'} ref={host} />
       {children}
     </Card>
   )
+}
+
+function pick(plot: uPlot, { clientX }: MouseEvent, { spikes = [], onPick }: Marks): void {
+  if (plot.data[0].length === 0) return
+  const left = clientX - plot.over.getBoundingClientRect().left
+  const distance = (index: number) => Math.abs(plot.valToPos(plot.data[0][index]!, 'x') - left)
+  const near = spikes.map(one => one.index).filter(index => distance(index) <= snapPixels)
+  onPick?.(near.sort((a, b) => distance(a) - distance(b))[0] ?? plot.posToIdx(left))
+}
+
+/**
+ * Draws the line at the selected time, and a stem with a dot for each spike, which may be thinner
+ * than a pixel.
+ */
+function drawMarks(plot: uPlot, figure: Figure, { spikes = [], selected }: Marks): void {
+  const { ctx, bbox } = plot
+  const stem = (x: number, top: number, colour: string, width: number) => {
+    ctx.fillStyle = colour
+    ctx.fillRect(
+      x - (width * uPlot.pxRatio) / 2,
+      top,
+      width * uPlot.pxRatio,
+      bbox.top + bbox.height - top,
+    )
+  }
+  ctx.save()
+  const { min, max } = plot.scales.x!
+  if (selected !== undefined && selected >= min! && selected <= max!)
+    stem(plot.valToPos(selected, 'x', true), bbox.top, getComputedStyle(plot.root).color, 1)
+  for (const { line, index, value } of spikes) {
+    const [x, y] = [plot.valToPos(plot.data[0][index]!, 'x', true), plot.valToPos(value, 'y', true)]
+    stem(x, y, figure.lines[line]!.colour, 2)
+    ctx.beginPath()
+    ctx.arc(x, y, 4.5 * uPlot.pxRatio, 0, 2 * Math.PI)
+    ctx.fill()
+  }
+  ctx.restore()
+}
+
+/** Returns the points of a line that have a gap on both sides, and would be invisible without a dot. */
+function isolatedPoints(plot: uPlot, series: number): number[] {
+  const values = plot.data[series] as (number | null)[]
+  const isGap = (index: number) => (values[index] ?? null) === null
+  return [...values.keys()].filter(index => !isGap(index) && isGap(index - 1) && isGap(index + 1))
 }
 
 function plotOptions(
@@ -120,7 +181,7 @@ function plotOptions(
         stroke: colour,
         ...(isLimit ? { dash: [5, 4] } : { fill: (plot: uPlot) => fadingFill(plot, colour) }),
         width: 1.75,
-        points: { show: false },
+        points: { show: false, filter: isolatedPoints, size: 5, fill: colour },
       })),
     ],
   }

@@ -37,10 +37,8 @@ export class IoHistory {
     this.#samples.push({ timeMs, stats })
   }
 
-  /** Returns the I/O of the cluster, or of `volume`, oldest first. It is null where unknown. */
-  series(volume?: string): { timeMs: number; io: Io | null }[] {
-    const select = (stats: Stats | null) =>
-      volume === undefined ? stats?.total : stats?.volumes.find(one => one.name === volume)
-    return this.#samples.map(({ timeMs, stats }) => ({ timeMs, io: select(stats) ?? null }))
+  /** All samples, oldest first. */
+  get samples(): readonly { timeMs: number; stats: Stats | null }[] {
+    return this.#samples
   }
 }

@@ -20,6 +20,7 @@ import {
 } from '../components/ui.tsx'
 import { foundData, slowRefreshMs, useQuery, useSession, useStatus } from '../data/hooks.ts'
 import { counted, orDash, show, showTime } from '../data/text.ts'
+import { IoCharts } from '../panels/trends.tsx'
 
 type Disk = Reply<'disk.show'>
 
@@ -183,6 +184,7 @@ function DiskDetails({ known }: { known: Disk }) {
       )}
       <Drive disk={disk} />
       <Usage disk={disk} />
+      <IoCharts disk={disk.id} />
     </>
   )
 }

@@ -1,12 +1,12 @@
 // The first page: health with the next step, the key counts, live I/O, capacity, tasks and events.
 import type { Reply } from '../../../api/contract.ts'
-import { CapacityCharts, IoCharts } from '../components/trends.tsx'
 import { Card, Empty, Meter, PageHeader, Pending } from '../components/ui.tsx'
 import { slowRefreshMs, useQuery, useSession, useStatus } from '../data/hooks.ts'
 import { refreshMs } from '../data/session.ts'
 import { show } from '../data/text.ts'
 import { Health } from '../panels/health.tsx'
 import { EventList, TaskList } from '../panels/lists.tsx'
+import { CapacityCharts, IoCharts } from '../panels/trends.tsx'
 import { VolumeLink } from './volumes.tsx'
 
 type Status = Reply<'status.show'>

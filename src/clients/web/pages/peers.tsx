@@ -16,6 +16,7 @@ import {
 import { failureDomains } from '../data/failure-domains.ts'
 import { foundData, useQuery, useSession } from '../data/hooks.ts'
 import { counted, orDash, sentence, show, showTime } from '../data/text.ts'
+import { IoCharts } from '../panels/trends.tsx'
 import { DiskTable, type FilledDisk, useDisks } from './disks.tsx'
 
 type Peer = Reply<'peer.show'>
@@ -133,6 +134,7 @@ export function PeerPage({ name }: { name: string }) {
         )}
       </PageHeader>
       {peer ? <Properties peer={peer} /> : <Pending query={query} />}
+      {peer && <IoCharts peer={name} />}
       <Card title="Disks">
         <DiskTable peer={name} />
       </Card>

@@ -15,7 +15,6 @@ import * as snapshots from '../actions/snapshots.tsx'
 import * as volumes from '../actions/volumes.tsx'
 import { PeerLinks } from '../components/peer-links.tsx'
 import { type Column, Pager, pageLength, Table, useOffset } from '../components/table.tsx'
-import { IoCharts } from '../components/trends.tsx'
 import {
   BackLink,
   Callout,
@@ -29,6 +28,7 @@ import { useChoices } from '../data/choices.ts'
 import { foundData, slowRefreshMs, useQuery, useSession, useStatus } from '../data/hooks.ts'
 import { counted, orDash, sentence, show, showTiers, showTime } from '../data/text.ts'
 import { Target } from '../panels/iscsi.tsx'
+import { IoCharts } from '../panels/trends.tsx'
 import { VolumeBackups } from './backups.tsx'
 
 type Volume = Reply<'volume.show'>
