@@ -43,7 +43,7 @@ const notInGate = [
   // These check messages, displays and the form of interfaces.
   /^e2e\/console\//,
   /^e2e\/network\/lost-address\./,
-  /^e2e\/monitoring\/(alerts|mail-tls|support-bundle|true-answers)\./,
+  /^e2e\/monitoring\/(alerts|mail-tls|past-slowness|support-bundle|true-answers)\./,
   /^e2e\/cluster\/(hints|openapi|remote-api|true-reports)\./,
   /^e2e\/volumes\/(projects|share-server|volume-usage)\./,
   /^unit\/(cli|monitoring)\//,

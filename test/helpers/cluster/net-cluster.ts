@@ -285,6 +285,11 @@ export class NetCluster {
     return `${this.#bridges[network]}v${name.slice(1)}`
   }
 
+  /** Plugs a peer into the first switch again, after its port was moved. */
+  reconnect(name: string): void {
+    ip('link', 'set', this.switchPort(name), 'master', this.#tag)
+  }
+
   /** Returns the bytes that a peer has sent into a network. */
   sentBytes(name: string, network: number): number {
     const counter = `/sys/class/net/eth${network}/statistics/tx_bytes`

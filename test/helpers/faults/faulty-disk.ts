@@ -79,9 +79,10 @@ export class FaultyDisk {
     this.#daemon.kill('SIGCONT')
   }
 
-  /** Limits the disk to `iopsMax` evenly spaced operations per second; 0 removes the limit. */
-  limit(iopsMax: number): void {
-    const to = { path: '/objects/pace', property: 'limits', value: { 'iops-total': iopsMax } }
+  /** Limits the disk to `iopsMax` evenly spaced operations and `bytesMax` per second; 0 removes a limit. */
+  limit(iopsMax: number, bytesMax = 0): void {
+    const value = { 'iops-total': iopsMax, 'bps-total': bytesMax }
+    const to = { path: '/objects/pace', property: 'limits', value }
     this.#daemon.stdin!.write(`${JSON.stringify({ execute: 'qom-set', arguments: to })}\n`)
   }
 
