@@ -47,6 +47,15 @@ export function countUsable<Disk>(
   return countPositions(pg, pg.in_sync.filter(isUsable))
 }
 
+/** Whether the PG would still be readable after the loss of any one of its usable members. */
+export function canLoseMember<Disk>(
+  pg: PgMembership<Disk>,
+  dataShards: number,
+  isAvailable: (disk: Disk) => boolean,
+): boolean {
+  return countUsable(pg, isAvailable) > dataShards
+}
+
 /**
  * Whether the disk's data is invalid and must be rebuilt in full. This can be true even of an
  * in-sync member that the PG cannot do without, if its store lost writes.

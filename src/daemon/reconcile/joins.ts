@@ -4,6 +4,7 @@
 
 import { widthMax } from '../../common/erasure-code.ts'
 import {
+  canLoseMember,
   countInSync,
   countUsable,
   hasShards,
@@ -22,6 +23,7 @@ import {
   vacancyHolders,
   width,
 } from '../../data/state.ts'
+import { disputedPgs } from '../../services/cluster/disputed-pgs.ts'
 import { movementLimits } from '../../services/cluster/tasks/movement-limits.ts'
 
 /** Maximum number of members that a head writes to: the in-sync set plus the joiner. */
@@ -78,6 +80,7 @@ export function planJoins(
   const excluded = excludedDisks(state)
   const order = new JoinOrder(state, excluded)
   const isKept = (disk: number) => !excluded.has(disk)
+  const swaysVote = swaysVoteIn(state, presentDisks)
   const candidates = state.policies
     .flatMap(policy =>
       policy.pgs.flatMap((pg): Candidate[] => {
@@ -90,6 +93,7 @@ export function planJoins(
         if (state.tasks.is_rebuild_paused && hasEnough && inSync < width(policy)) return []
         const mayJoin = (disk: number) =>
           presentDisks.has(disk) &&
+          !swaysVote(policy, pg, disk) &&
           !delayed.withoutRoom.has(disk) &&
           !(delayed.suspended.has(disk) && isNewMember(pg, disk)) &&
           !(excluded.has(disk) && inSync >= policy.min_in_sync) &&
@@ -120,22 +124,39 @@ function cancelOf(policy: number, { index, epoch, joining }: PgRecord): Command[
 
 /**
  * Cancels joins to absent disks, which would block other joins and all writes to their PGs, and
- * copies of new replicas to the `suspended` disks, which would take the last of their space.
+ * copies of new replicas to the `suspended` disks, which would take the last of their space. It also
+ * cancels a join that would sway the vote on a block whose replicas differ.
  */
 export function planCancels(
   state: ClusterState,
   presentDisks: ReadonlySet<number>,
   suspended: ReadonlySet<number>,
 ): Command[] {
+  const swaysVote = swaysVoteIn(state, presentDisks)
   return state.policies.flatMap(policy =>
     policy.pgs.flatMap((row): Command[] => {
       const { joining } = row
       if (joining === null) return []
       const isSuspended = suspended.has(joining.disk) && isNewMember(row, joining.disk)
-      if (presentDisks.has(joining.disk) && !isSuspended) return []
+      const isHarmful = isSuspended || swaysVote(policy, row, joining.disk)
+      if (presentDisks.has(joining.disk) && !isHarmful) return []
       return cancelOf(policy.id, row)
     }),
   )
+}
+
+/**
+ * Returns a test of whether a join could let a copy outvote the replica that differs from its source
+ * (docs/internals/protocol.md, rule 63). That is so if the joiner copies everything, or if the PG has
+ * more members than its width, so that one of them may be such a copy. A PG that cannot lose another member
+ * admits every join.
+ */
+function swaysVoteIn(state: ClusterState, present: ReadonlySet<number>) {
+  const disputed = new Map(state.policies.map(policy => [policy.id, disputedPgs(state, policy)]))
+  return (policy: PolicyRecord, pg: PgRecord, disk: number): boolean =>
+    disputed.get(policy.id)!.has(pg.index) &&
+    canLoseMember(pg, dataShards(policy), one => present.has(one)) &&
+    (needsFullRebuild(pg, disk) || pg.members.length > width(policy))
 }
 
 /** Returns the members that could join next, best first. One member joins at a time. */

@@ -166,7 +166,7 @@ export class ReconcileLoop {
     const awaitsStore = hasClosedStore(state, storeStates)
     // Usage also changes outside the cluster state, and it can suspend or resume a copy.
     const watchesSpace =
-      batch?.copies.some(copy => copy.state !== 'queued') === true ||
+      batch?.copies.some(copy => copy.state === 'running' || copy.state === 'no_space') === true ||
       volumesWithoutSpace(state).length > 0 ||
       automaticStep(state, spaces)?.postponed?.obstacle === 'unknown_space'
     this.#settled = commands.length === 0 && !awaitsStore && !watchesSpace ? summary : ''

@@ -3,6 +3,7 @@
 // reconciler commits the batches, and the task views use them to report progress.
 
 import {
+  canLoseMember,
   countInSync,
   countUsable,
   hasShards,
@@ -14,7 +15,7 @@ import { PlacementError } from '../errors.ts'
 import { mix32 } from '../hash.ts'
 import { HOLE, ROWS_PER_SLICE } from '../limits.ts'
 import type { Id, PgTable, Topology, TopologyDisk } from '../types.ts'
-import { type DiskFacts, nextReplicaRow, nextShardRow } from './leaving-members.ts'
+import { type DiskFacts, keepingAll, nextReplicaRow, nextShardRow } from './leaving-members.ts'
 import { runSync, runTimeSliced } from './time-slicing.ts'
 
 /** A PG as recorded in the cluster state. */
@@ -32,6 +33,8 @@ export interface PolicyMigration {
   readonly target: PgTable
   /** The number of positions that a read needs. The default, 1, is that of replication. */
   readonly dataShards?: number
+  /** The indexes of the PGs with blocks whose replicas differ. */
+  readonly disputed?: ReadonlySet<number>
 }
 
 /** The space that new members may take. */
@@ -82,7 +85,7 @@ export interface RowChange {
 
 /** A member that needs a full copy of its PG. */
 export interface PendingCopy {
-  readonly state: 'running' | 'queued' | 'no_space'
+  readonly state: 'running' | 'queued' | 'no_space' | 'disputed'
   /** The receiving disk; in state `no_space`, the disk that keeps the row from changing. */
   readonly disk: Id
   /** Whether the PG lacks in-sync members, which makes the copy a rebuild rather than a move. */
@@ -113,6 +116,8 @@ export interface Batch {
  *   sync or not. A drain therefore never reduces redundancy.
  * - An erasure-coded PG does not change while a member that stays is joining, because any change
  *   would cancel the join.
+ * - A PG whose replicas differ keeps every member that the operator has not removed, and gets a new
+ *   one only if it cannot lose another (docs/internals/protocol.md, rule 63).
  * - No fill starts on a disk that is down or out, or that has no room for it in `limits.space`.
  *
  * The result depends only on the arguments. If the targets change midway, the caller plans again
@@ -274,25 +279,32 @@ function scanRow(
     return
   }
   const { width } = policy.target
+  const isDisputed = policy.disputed?.has(index) === true
+  const facts = isDisputed ? keepingAll(scan) : scan
   const { members, leaving, stuck } = hasShards(current)
-    ? nextShardRow(current, target, { width, dataShards }, scan)
-    : nextReplicaRow(current, target, width, scan)
+    ? nextShardRow(current, target, { width, dataShards }, facts)
+    : nextReplicaRow(current, target, width, facts)
   scan.stuck += stuck
   const filling = current.members.filter(id => !current.in_sync.includes(id))
-  throttle.count(filling, 1)
   const inSyncCount = countInSync(current)
   const isDegraded = inSyncCount < target.length
+  const mustWait = isDisputed && canLoseMember(current, dataShards, scan.isAvailable)
   for (const disk of filling) {
     const state = needsFullRebuild(current, disk) ? throttle.stateOfFill(disk) : null
-    if (state !== null) scan.copies.push({ state, disk, isDegraded })
+    if (state !== null) scan.copies.push({ state: mustWait ? 'disputed' : state, disk, isDegraded })
   }
+  if (!mustWait) throttle.count(filling, 1)
   const row = [...members, ...leaving]
   if (isSameRow(current, row)) return
   const change = { policy: policy.name, index, members, leaving }
   const fills = members.filter(id => !current.members.includes(id))
   const drops = filling.filter(id => !row.includes(id))
   const awaitsJoin = hasShards(current) && row.some(id => id === current.joining?.disk)
-  if (fills.length > 0) {
+  if (mustWait) {
+    for (const disk of fills) scan.copies.push({ state: 'disputed', disk, isDegraded })
+    const onlyDrops = fills.length === 0 && row.length < current.members.length
+    if (onlyDrops && !awaitsJoin) changes.push(change)
+  } else if (fills.length > 0) {
     const spare = inSyncCount - dataShards
     candidates.push({ change, fills, drops, spare, awaitsJoin, isDegraded, order: mix32(index) })
   } else if (!awaitsJoin) {

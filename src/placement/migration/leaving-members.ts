@@ -19,8 +19,14 @@ export interface DiskFacts {
   readonly isAvailable: (disk: Id) => boolean
   /** Returns whether a disk was marked `out` only for being absent, and so may return. */
   readonly mayReturn: (disk: Id) => boolean
-  /** Returns whether a disk is still missing after a cluster recovery. */
+  /** Returns whether a disk may hold the only good data, as one that a cluster recovery still misses. */
   readonly isAwaited: (disk: Id) => boolean
+}
+
+/** Returns the facts under which a row keeps every member that the operator has not removed. */
+export function keepingAll(facts: DiskFacts): DiskFacts {
+  const isAwaited = (id: Id) => facts.isAwaited(id) || facts.mayReturn(id) || isInService(id, facts)
+  return { ...facts, isAwaited }
 }
 
 /** The next member list of a PG on its way to the planned one. */

@@ -25,6 +25,7 @@ import {
   type TopologyDisk,
 } from '../../placement/index.ts'
 import { classRuleOf } from '../../state/documents/policy-classes.ts'
+import { disputedPgs } from './disputed-pgs.ts'
 
 /** Version of the placement algorithm. It is committed with every PG table. */
 export const algorithmVersion = 3
@@ -126,7 +127,8 @@ export function tablesWithTargets(state: ClusterState, plan: Plan): PolicyMigrat
   return state.policies.flatMap(policy => {
     const target = targets.get(policy.id)
     if (target === undefined) return []
-    return [{ name: policy.id, pgs: policy.pgs, target, dataShards: dataShards(policy) }]
+    const disputed = disputedPgs(state, policy)
+    return [{ name: policy.id, pgs: policy.pgs, target, dataShards: dataShards(policy), disputed }]
   })
 }
 

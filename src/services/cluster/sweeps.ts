@@ -16,6 +16,7 @@ import { volumeSubset } from '../../data/state-delta.ts'
 import { reversalObstacle } from '../../state/conversion.ts'
 import { fullName, parentOf } from '../../state/lookups.ts'
 import { movementFullRatio } from './capacity/disk-space.ts'
+import { disputeObstacle } from './disputed-pgs.ts'
 
 const sweepingVolumes = volumeSubset(one => maySweep(one) && hasData(one) && !one.recycled)
 
@@ -112,12 +113,20 @@ export function describeStall(state: ClusterState, sweep: Sweep): string | null 
     case 'no_space':
       return describeLackOfSpace(sweep)
     case 'unreadable':
+      if (hasDisputes(state, sweep.volume)) return disputeObstacle
       return 'a block is corrupt on every replica in sync; it is given up once all replicas are in sync: shoal status'
     case 'degraded':
       return 'too few replicas or shards are in sync to accept writes: shoal status'
     case null:
       return null
   }
+}
+
+/** Returns whether the replicas differ in blocks of the volume or of one of its ancestors. */
+function hasDisputes(state: ClusterState, { id, parent }: VolumeRecord): boolean {
+  if (state.damage.some(one => one.volume === id && one.disputed?.length)) return true
+  const source = state.volumes.find(one => one.id === parent?.volume)
+  return source !== undefined && hasDisputes(state, source)
 }
 
 function describeLackOfSpace({ id, kind, volume }: Sweep): string {

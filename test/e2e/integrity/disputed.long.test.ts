@@ -1,5 +1,6 @@
 // Tests that a row whose shards do not fit together, with no way to tell which is wrong, is never read
 // (docs/internals/protocol.md, rule 63).
+import { setTimeout } from 'node:timers/promises'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { poll } from '../../../src/common/clock.ts'
@@ -80,6 +81,18 @@ test('they fail after a restart of each peer, and through a snapshot', async () 
   assert.equal(await firstBytes(), [1, 2, null, null])
   await demo.json('p1', 'snapshot', 'create', 'db@before')
   assert.equal(await firstBytes(), [1, 2, null, null])
+})
+
+test('the flatten of a clone waits for them, and does not give them up', async () => {
+  await demo.json('p1', 'volume', 'clone', 'db@before', 'copy')
+  await demo.json('p1', 'volume', 'flatten', 'copy')
+  const isWaiting = async () =>
+    (await api().call('task.list')).some(one => one.message?.includes('no longer differ'))
+  await until('the flatten to wait', isWaiting)
+  // A sweep gives up a corrupt block after ten seconds.
+  await setTimeout(15_000)
+  assert.ok(await isWaiting())
+  await demo.json('p1', 'volume', 'delete', 'copy', '--purge', '--confirm', 'copy')
 })
 
 test('a write makes them readable, and the error ends with the last snapshot that has them', async () => {

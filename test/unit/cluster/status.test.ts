@@ -624,6 +624,7 @@ status('a drain counts the replicas that have left', () => {
   pgs[0] = makePg(0, [1, 2])
   const [task] = drainTasks(state, {
     isIdle: false,
+    isDisputed: false,
     stranded: 0,
     lacksSpace: false,
     isPaused: false,

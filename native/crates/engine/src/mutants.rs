@@ -378,6 +378,10 @@ pub enum Mutant {
     SuspicionDropped,
     /// A member serves a block in which the replicas are known to differ.
     DisputedBlockServed,
+    /// A sweep gives such a block up, which discards both of its versions.
+    DisputedBlockGivenUp,
+    /// A merge that waits for such a block holds up the merge that would overwrite it.
+    StuckMergeKeepsTurn,
     /// A member serves such a block if it is read through several layers.
     DisputeIgnoredInChain,
     /// A member serves such a block unless it has found the difference itself, in this run.

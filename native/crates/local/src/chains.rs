@@ -16,7 +16,7 @@ use shoal_types::{
     ChainEpoch, HeadEpoch, LayerId, LayerSet, LineageId, PgView, PolicyId, VolumeId, mutant,
 };
 
-use super::views_of;
+use super::{disputes, views_of};
 
 /// Returns the chain of layers that the head of `volume` must serve, or `None` if the state lacks a
 /// record that this needs.
@@ -64,15 +64,13 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
     };
     let bases = source.tree.sealed().filter(|one| layers.contains(one.layer));
     let bases = bases.chain(state.volumes().origin_of(source));
-    let cut = tree.pending().and_then(|snapshot| {
-        let phase = state.snapshot_groups().get(&snapshot.group)?.phase(volume.id)?;
-        Some(CutOrder { group: snapshot.group, layer: snapshot.layer, phase })
-    });
     Some(Chain {
         bases: bases.map(|snapshot| (snapshot.id, snapshot.layer)).collect(),
         epoch: tree.epoch,
         live: tree.live().collect(),
-        sweep: state.permitted_sweep(volume),
+        sweep: disputes::next_sweep(state, volume),
+        has_disputes: disputes::has_disputes(state, volume.id)
+            || ancestors.iter().any(|ancestor| disputes::has_disputes(state, ancestor.volume)),
         is_draining: volume.is_draining(),
         placement: Some((own, policy.min_in_sync.into())),
         limits: if volume.reader.is_some() {
@@ -86,8 +84,14 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
         key: volume.encryption.layer_key(),
         readable,
         ancestors,
-        cut,
+        cut: cut_order(state, volume),
     })
+}
+
+fn cut_order(state: &ClusterState, volume: &Volume) -> Option<CutOrder> {
+    let snapshot = volume.tree.pending()?;
+    let phase = state.snapshot_groups().get(&snapshot.group)?.phase(volume.id)?;
+    Some(CutOrder { group: snapshot.group, layer: snapshot.layer, phase })
 }
 
 /// Returns what its project allows a volume. A restore and a mirror have their own limits, and continue

@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use shoal_engine::head::SweepTask;
 use shoal_engine::member::{AUDIT_BLOCKS, DisputedChunk};
-use shoal_state::{BlockRange, ClusterState, Command, Damage};
-use shoal_types::{DiskId, LayerId, PgId, placement_hash};
+use shoal_state::{BlockRange, ClusterState, Command, Damage, Volume};
+use shoal_types::{DiskId, LayerId, PgId, VolumeId, placement_hash};
 
 /// Returns the disputed chunks of the PGs of which `disk` is a member.
 pub fn disputes_on(state: &ClusterState, disk: DiskId) -> Vec<DisputedChunk> {
@@ -69,4 +70,28 @@ pub fn obsolete_disputes(state: &ClusterState) -> Vec<(LayerId, Command)> {
         layers.into_iter().map(clear).collect::<Vec<_>>()
     };
     state.integrity().damage.values().flat_map(of_volume).collect()
+}
+
+/// Returns whether any layer of the volume has disputed blocks.
+pub(crate) fn has_disputes(state: &ClusterState, volume: VolumeId) -> bool {
+    state.integrity().damage.get(&volume).is_some_and(|damage| !damage.disputed.is_empty())
+}
+
+/// Returns the sweep that the volume's head has to run. A merge that would wait for a disputed block
+/// comes after the other merges, because one of those may overwrite that block (rule S19).
+pub(crate) fn next_sweep(state: &ClusterState, volume: &Volume) -> Option<SweepTask> {
+    let first = state.permitted_sweep(volume)?;
+    let (SweepTask::Merge { .. }, Some(damage)) = (first, state.integrity().damage.get(&volume.id))
+    else {
+        return Some(first);
+    };
+    let mut tree = volume.tree.clone();
+    while let Some((upper, lower)) = tree.next_merge() {
+        if damage.disputed_in(upper).next().is_none() {
+            return Some(SweepTask::Merge { upper, lower });
+        }
+        // A layer without a base cannot be merged down, so the search passes on to the next merge.
+        tree.layers.iter_mut().find(|layer| layer.id == upper)?.base = None;
+    }
+    Some(first)
 }

@@ -311,3 +311,22 @@ fn an_unverified_replica_leaves_and_the_last_one_blocks_if_it_lost_writes() {
     assert_eq!(evict(&cluster, disk, epoch, false), None);
     assert_eq!(evict(&cluster, disk, epoch, true), Some(Command::MarkStoreUnfit { disk }));
 }
+
+#[test]
+fn a_merge_that_would_read_a_disputed_block_comes_last() {
+    use shoal_engine::head::SweepTask::Merge;
+    let mut cluster = Cluster::new(3);
+    let snapshots = ["a", "b"].map(|name| (V, cluster.begin_snapshot(&[V], name))).to_vec();
+    cluster.ok(Command::DeleteSnapshots { snapshots });
+    let layers: Vec<_> = cluster.state.volumes()[&V].tree.live().collect();
+    let mut dispute = |layer, is_disputed| {
+        let ranges = vec![shoal_state::BlockRange { first: 3, count: 1 }];
+        cluster.ok(Command::MarkDisputed { volume: V, layer, ranges, is_disputed });
+        let chain = chain_of(&cluster.state, &cluster.state.volumes()[&V]).unwrap();
+        (chain.sweep.unwrap(), chain.has_disputes)
+    };
+    let lowest = Merge { upper: layers[1], lower: layers[0] };
+    assert_eq!(dispute(layers[1], false), (lowest, false));
+    assert_eq!(dispute(layers[1], true), (Merge { upper: layers[2], lower: layers[1] }, true));
+    assert_eq!(dispute(layers[2], true), (lowest, true));
+}

@@ -403,6 +403,8 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::VouchOverridesStorage,
     Mutant::OutdatedPeerVouched,
     Mutant::DisputedBlockServed,
+    Mutant::DisputedBlockGivenUp,
+    Mutant::StuckMergeKeepsTurn,
     Mutant::DisputeIgnoredInChain,
     Mutant::ListedDisputeIgnored,
     Mutant::DisputeEndsWithoutAbsentMember,

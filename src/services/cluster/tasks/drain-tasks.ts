@@ -9,6 +9,7 @@ import {
   replacementTaskId,
 } from '../../../state/documents/replacements.ts'
 import type { TaskView } from '../../tasks/task-view.ts'
+import { disputeObstacle } from '../disputed-pgs.ts'
 import { progressOf } from '../replacement/plan.ts'
 import { volumesOf } from '../views.ts'
 
@@ -22,6 +23,8 @@ export interface DrainOutlook {
   lacksSpace: boolean
   /** Whether the operator has paused the remaining moves. */
   isPaused: boolean
+  /** Whether the remaining moves wait for blocks whose replicas differ. */
+  isDisputed: boolean
 }
 
 /** Returns one task for each draining disk and peer. That of a replacement includes the drain of its peer. */
@@ -114,17 +117,19 @@ function drainTask(drain: Drain): TaskView {
   }
 }
 
-function stateOf({ left, isIdle, lacksSpace, isPaused }: Drain): string {
+function stateOf({ left, isIdle, lacksSpace, isPaused, isDisputed }: Drain): string {
   if (left === 0) return 'done'
   if (isPaused) return 'paused'
   if (lacksSpace) return 'no_space'
-  return isIdle ? 'blocked' : 'running'
+  return isIdle || isDisputed ? 'blocked' : 'running'
 }
 
-function messageOf({ what, left, policies, isIdle, stranded, lacksSpace }: Drain): string {
+function messageOf(drain: Drain): string {
+  const { what, left, policies, isIdle, stranded, lacksSpace, isDisputed } = drain
   if (left === 0) return `${what} is empty and can be removed`
   const remaining = `${left} placement groups remain on ${what}`
   if (lacksSpace) return `${remaining}, and they do not fit on the other disks: shoal df`
+  if (isDisputed) return `${remaining}; ${disputeObstacle}`
   if (isIdle && stranded > 0)
     return `${remaining}; ${stranded} placement groups are waiting for an in-sync replica to return: shoal status`
   return isIdle ? `${remaining}, and no other disk can take them under ${policies}` : remaining

@@ -1,4 +1,5 @@
 // The health of background tasks: those that are paused or blocked, and scrubs that are overdue.
+
 import { formatDuration } from '../../../common/duration.ts'
 import type { Finding } from '../../../common/finding.ts'
 import { downDisks } from '../../../data/presence.ts'
@@ -9,6 +10,7 @@ import {
   scrubSettingsOf,
 } from '../../../state/documents/scrub-records.ts'
 import type { TaskView } from '../../tasks/task-view.ts'
+import { disputeObstacle } from '../disputed-pgs.ts'
 import type { HealthSource } from '../health-source.ts'
 import { isScrubPaused } from './scrub-tasks.ts'
 
@@ -69,10 +71,14 @@ function overdueScrubFindings(state: ClusterState, nowMs: number): Finding[] {
   })
 }
 
-/** Reports blocked tasks, which do not finish without the operator's help. A replacement has its own finding. */
+/**
+ * Reports blocked tasks, which do not finish without the operator's help. A replacement has its own finding,
+ * and so have replicas that differ.
+ */
 function movementFindings(movement: readonly TaskView[]): Finding[] {
   return movement
     .filter(task => task.state === 'blocked' && task.kind !== 'replace')
+    .filter(task => !task.message?.endsWith(disputeObstacle))
     .map(task => ({
       health: 'warn' as const,
       code: 'placement_blocked',

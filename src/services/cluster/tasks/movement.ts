@@ -19,6 +19,7 @@ import {
   usedBytesOf,
 } from '../capacity/disk-space.ts'
 import { movementBudget } from '../capacity/movement-budget.ts'
+import { disputeObstacle } from '../disputed-pgs.ts'
 import { retainedDisks, tablesWithTargets, topologyOf } from '../placement-input.ts'
 import { byTables, Planner } from '../planning/planner.ts'
 import { drainTasks } from './drain-tasks.ts'
@@ -85,7 +86,8 @@ export class Movement {
     const isIdle = !isCopying && (batch.stuck > 0 || batch.changes.length === 0)
     const lacksSpace = moving.length > 0 && moving.every(task => task.state === 'no_space')
     const isPaused = moving.length > 0 && moving.every(task => task.state === 'paused')
-    const outlook = { isIdle, stranded: batch.stranded, lacksSpace, isPaused }
+    const isDisputed = moving.length > 0 && moving.every(task => task.state === 'blocked')
+    const outlook = { isIdle, stranded: batch.stranded, lacksSpace, isPaused, isDisputed }
     return [...moving, ...drainTasks(state, outlook)]
   }
 
@@ -133,6 +135,8 @@ export class Movement {
     const members = copies.length
     const { done, total, ...measured } = this.#meters[id].sample(this.#clock.monotonicMs(), members)
     if (members === 0) return []
+    if (copies.every(copy => copy.state === 'disputed'))
+      return [{ ...emptyTask(id, disputeObstacle), state: 'blocked', members_left: members }]
     const running = copies.filter(copy => copy.state === 'running').length
     const unfit = copies.filter(copy => copy.state === 'no_space')
     const isPaused = isMovementPaused(cluster, id)

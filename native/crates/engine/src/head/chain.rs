@@ -33,6 +33,9 @@ pub struct Chain {
     pub cut: Option<CutOrder>,
     /// The next background task that is not paused.
     pub sweep: Option<SweepTask>,
+    /// Whether the volume or an ancestor has disputed blocks, which a sweep cannot tell from corrupt
+    /// ones, and must not give up (rule S19).
+    pub has_disputes: bool,
     /// Whether the head must finish its requests and hold new ones, because the volume is about to
     /// change its policy (`docs/internals/erasure-coding.md`, rule E16).
     pub is_draining: bool,
@@ -107,6 +110,7 @@ impl Chain {
             bases: Vec::new(),
             cut: None,
             sweep: None,
+            has_disputes: false,
             is_draining: false,
             placement: None,
             limits: RateLimits::default(),

@@ -24,7 +24,7 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 293] = [
+    pub const ALL: [Self; 295] = [
         Self::AbsentRolledAsZero, Self::ChildWithoutWatermark, Self::OldMappingAccepted, Self::SplitWithoutDrain,
         Self::RecoveryZeroesVolume, Self::SplitNotAdopted, Self::ClearOverBase, Self::ExtentsOfTopOnly,
         Self::DiscardHidesLaterWrite, Self::FailedDiscardEmptiesExtent, Self::FlattenSkipsDiscardedExtent,
@@ -102,6 +102,7 @@ impl Mutant {
         Self::GonePeerProvedPerDisk, Self::SettleAwaitsView, Self::BetterSideEvictedEarly, Self::SideEvictedInPart,
         Self::RepairWaitsForFormerJoiner,
         Self::SuspicionDropped, Self::ReportsNotResent, Self::LostPollAwaited,
+        Self::DisputedBlockGivenUp, Self::StuckMergeKeepsTurn,
         Self::DisputedBlockServed, Self::DisputeIgnoredInChain, Self::ListedDisputeIgnored,
         Self::DisputeEndsWithoutAbsentMember, Self::RepeatedOverNewerWrite, Self::RepeatedWithoutHistory,
         Self::AbandonedWriteResent, Self::VouchOverridesStorage, Self::OutdatedPeerVouched,

@@ -270,6 +270,37 @@ fn a_merge_waits_for_a_member_that_may_have_a_corrupt_block() {
     assert!(!volume.has_finished(MERGE));
 }
 
+fn disputed(chain: Chain) -> Chain {
+    Chain { has_disputes: true, ..chain }
+}
+
+#[test]
+fn a_sweep_copies_all_but_a_disputed_block_and_ends_after_the_dispute() {
+    for (chain, layer) in [(three_layers(Some(MERGE)), UPPER), (flattening(lost(0)), PARENT)] {
+        let task = chain.sweep.unwrap();
+        let mut volume = Volume::new(disputed(chain.clone()), layer, &[3, 40]);
+        volume.corrupt = Some(3);
+        volume.run(40);
+        assert!(!volume.writes.is_empty() && volume.writes.iter().all(|write| write.block == 40));
+        assert!(!volume.has_finished(task));
+        volume.corrupt = None;
+        volume.order(chain);
+        volume.run(10);
+        assert!(volume.has_finished(task) && volume.lost_blocks().is_empty());
+    }
+}
+
+#[test]
+fn a_merge_that_waits_for_a_disputed_block_yields_to_another_merge() {
+    let mut volume = Volume::new(disputed(three_layers(Some(MERGE))), UPPER, &[3]);
+    volume.corrupt = Some(3);
+    volume.run(5);
+    let other = SweepTask::Merge { upper: TOP, lower: UPPER };
+    volume.order(disputed(three_layers(Some(other))));
+    volume.run(10);
+    assert!(volume.has_finished(other) && !volume.has_finished(MERGE));
+}
+
 #[test]
 fn a_flatten_carries_the_lost_range_of_an_ancestor_as_lost() {
     let mut volume = Volume::new(flattening(lost(1)), LAYER, &[3]);
@@ -329,7 +360,15 @@ fn each_restart_of_a_pg_resets_its_watermark() {
 #[test]
 fn these_tests_detect_the_mutants() {
     use shoal_engine::mutants::{Mutant, enable};
-    let tests: [(Mutant, fn()); 9] = [
+    let tests: [(Mutant, fn()); 11] = [
+        (
+            Mutant::DisputedBlockGivenUp,
+            a_sweep_copies_all_but_a_disputed_block_and_ends_after_the_dispute,
+        ),
+        (
+            Mutant::StuckMergeKeepsTurn,
+            a_merge_that_waits_for_a_disputed_block_yields_to_another_merge,
+        ),
         (Mutant::PausedSweepContinues, a_paused_merge_starts_no_further_step),
         (Mutant::SweepWritesAsClient, a_copy_names_its_origin),
         (Mutant::LostBlockSkipped, a_merge_carries_a_block_that_stays_corrupt_as_lost),

@@ -335,10 +335,13 @@ impl Sweep {
         matches!(self.task, SweepTask::Merge { .. })
     }
 
-    /// Returns whether the chain still orders this sweep. A merge does not yield to another merge.
+    /// Returns whether the chain still orders this sweep. A merge yields to another merge only if it
+    /// waits for an unreadable block, which the other one may overwrite (rule S19).
     fn is_ordered(&self, order: Option<SweepTask>) -> bool {
+        let is_stuck = self.stall == Some(Stall::Unreadable) && !self.failed.is_empty();
+        mutant!(StuckMergeKeepsTurn => let is_stuck = false);
         match order {
-            Some(SweepTask::Merge { .. }) => self.is_merge(),
+            Some(SweepTask::Merge { .. }) if !is_stuck => self.is_merge(),
             _ => order == Some(self.task),
         }
     }

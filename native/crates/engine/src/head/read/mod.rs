@@ -354,7 +354,9 @@ fn on_all_corrupt(sub: &mut SubRequest, cx: &mut Context) -> Next {
     // A member that is out of sync may still have the block (rule S19).
     let is_whole = pg.is_fully_in_sync();
     mutant!(BlockGivenUpWhileDegraded => let is_whole = true);
-    if matches!(sub.work, Work::Sweep { .. }) && is_whole {
+    let may_be_disputed = cx.layers.chain().has_disputes;
+    mutant!(DisputedBlockGivenUp => let may_be_disputed = false);
+    if matches!(sub.work, Work::Sweep { .. }) && is_whole && !may_be_disputed {
         return Next::Fetch(FetchStep::Blocks(vec![BlockState::Lost { crc: 0 }]));
     }
     let offset = block * BLOCK_BYTES as u64;
