@@ -91,6 +91,12 @@ export const projectRoutes = {
         adopt: Type.Optional(
           Type.Boolean({ description: 'take over what a deleted project has left behind' }),
         ),
+        former_targets: Type.Optional(
+          Type.Array(Name, {
+            description:
+              'backup targets that its users can read, and that must not get the whole configuration',
+          }),
+        ),
         ...Type.Partial(Limits).properties,
       }),
       reply: ProjectSchema,

@@ -11,6 +11,7 @@ import { type Inventory, nameOf, parseFile, titleOf } from './file.ts'
 import { isSingle, type Kind, type PlacementStep } from './kind.ts'
 import { tieBreaker } from './kinds/cluster.ts'
 import { kinds } from './kinds/index.ts'
+import { recreateProject } from './kinds/projects.ts'
 import { type Change, Planner, readInventory } from './plan.ts'
 import { grantsIn, withoutAccess } from './saved-access.ts'
 
@@ -245,10 +246,10 @@ export class Rebuild {
     const entry = Object.fromEntries(
       Object.entries(withoutAccess(kind, saved)).filter(([key]) => !isLocal(key)),
     )
-    // A project gets its targets for a moment, which marks them as unfit for the whole configuration.
-    const hasTargets = kind === projectKind && (saved.targets as string[] | undefined)?.length
-    const created = hasTargets ? { ...entry, targets: saved.targets } : entry
-    const wanted = new Map(kinds.map(one => [one, one === kind ? [created] : []]))
+    // A project's targets are planned, which checks that they exist, but they are not granted.
+    const targets = kind === projectKind ? (saved.targets as string[] | undefined) : undefined
+    const planned = targets ? { ...entry, targets } : entry
+    const wanted = new Map(kinds.map(one => [one, one === kind ? [planned] : []]))
     const access = { api: this.#api, readFile: refuseFile }
     try {
       const changes = await new Planner({ wanted, current: this.#current }, [], access).plan()
@@ -256,12 +257,8 @@ export class Rebuild {
         for (const change of changes) await (this.#isDryRun ? this.#check(change) : change.run())
       }
       const creator = this.#isDryRun ? undefined : this.#creators[kind.section]
-      await (creator ? creator(entry, usual) : usual())
-      if (hasTargets && !this.#isDryRun)
-        await this.#api.call('project.set', {
-          params: { name: nameOf(kind, entry) },
-          body: { targets: [] },
-        })
+      if (targets && !this.#isDryRun) await recreateProject(this.#api, entry, targets)
+      else await (creator ? creator(entry, usual) : usual())
     } catch (thrown) {
       return { state: 'skipped', why: explainSkip(toShoalError(thrown)) }
     }

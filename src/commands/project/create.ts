@@ -47,7 +47,7 @@ export default class ProjectCreate extends ShoalCommand {
       what: `project ${name}`,
       find: () => named(api.call('project.list'), name),
       request: body,
-      rules: () => ({ adopt: notKept }),
+      rules: () => ({ adopt: notKept, former_targets: notKept }),
       create: () => api.call('project.create', { body }),
     })
     this.print(flags.json, project, () => formatProject(project))

@@ -125,8 +125,17 @@ test("a rebuilt project lacks its target, which is still known as a customer's",
   const target = { name: 'late-own', place, is_encrypted: false, sealed: '' }
   await fixture.cluster.change(() => ({ type: 'set_backup_target', target }))
   const document = JSON.stringify({ project: [{ name: 'late', targets: [target.name] }] })
-  const rebuild = new Rebuild(fixture.api, document, { isDryRun: false, takesOver: true })
-  await rebuild.beforeVolumes()
+  const granted = async () => (await fixture.api.call('project.list')).flatMap(one => one.targets)
+  const seen: string[] = []
+  // The rebuild may die after any of its requests.
+  const call = async (...request: Parameters<typeof fixture.api.call>) => {
+    const reply = await fixture.api.call(...request)
+    seen.push(...(await granted()))
+    return reply
+  }
+  const api = Object.create(fixture.api, { call: { value: call } })
+  await new Rebuild(api, document, { isDryRun: false, takesOver: true }).beforeVolumes()
+  assert.equal(seen, [])
   assert.equal((await fixture.api.call('project.show', { params: { name: 'late' } })).targets, [])
   assert.ok(isOfProjects(await fixture.cluster.state(), target.name))
 })

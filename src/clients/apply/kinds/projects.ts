@@ -1,3 +1,5 @@
+import type { ApiClient } from '../../../api/client.ts'
+import type { Table } from '../fields.ts'
 import * as is from '../fields.ts'
 import { defineKind, type Values } from '../kind.ts'
 
@@ -81,6 +83,17 @@ export const projects = defineKind({
   }),
   remove: ({ name }, { api }) => ({ run: () => api.call('project.delete', { params: { name } }) }),
 })
+
+/** Creates the project of a lost cluster, and marks its `formerTargets` in the same transaction. */
+export async function recreateProject(
+  api: ApiClient,
+  entry: Table,
+  formerTargets: string[],
+): Promise<void> {
+  const { name, prefix = null, ...limits } = entry as Values<typeof fields> & { name: string }
+  const body = { name, prefix, ...limitsOf(limits), former_targets: formerTargets }
+  await api.call('project.create', { body })
+}
 
 function limitsOf({ lock_max, burst, ...others }: Omit<Values<typeof fields>, 'name' | 'prefix'>) {
   return {

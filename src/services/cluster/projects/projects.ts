@@ -72,6 +72,13 @@ const defaults: Omit<Project, 'name' | 'prefix'> = {
  */
 const creations = new Collection<number>('project-creations')
 
+interface CreationOptions {
+  /** Whether the project takes over what a deleted one has left. */
+  adopt?: boolean
+  /** The backup targets that it could use in a lost cluster. It gets no permission for them. */
+  former_targets?: string[]
+}
+
 /** The project service. */
 export class Projects {
   readonly #cluster: ClusterPort
@@ -104,7 +111,7 @@ export class Projects {
   async create(
     name: string,
     prefix: string | null,
-    { adopt = false, ...limits }: Partial<NamedLimits> & { adopt?: boolean },
+    { adopt = false, former_targets = [], ...limits }: Partial<NamedLimits> & CreationOptions,
   ): Promise<ProjectView> {
     const project = newProject(name, prefix)
     return this.#cluster.change(state => {
@@ -112,6 +119,7 @@ export class Projects {
       const id = (creations.get(state, 'all') ?? 0) + 1
       const writes = [
         ...limitWrites(state, { ...project, id }, limits),
+        ...markFormerTargets(state, withIds(state, { targets: former_targets }).targets),
         creations.write(state, 'all', id),
         ...admitSuccessor(state, project, { adopts: adopt, groupsOf: this.#groupsOf }),
       ]
