@@ -12,6 +12,7 @@ import { type ClusterState, type DiskRecord, peerName } from '../data/state.ts'
 import { lastScrubs } from '../state/documents/scrub-records.ts'
 import { countReplicas, describeLoss } from '../state/holdings.ts'
 import { refuseLockedReplicas } from '../state/locks.ts'
+import { refuseUnverifiedSurvivors } from '../state/unverified-survivors.ts'
 import { type AdditionsInit, DiskAdditions } from './additions.ts'
 import { type DiskView, diskView, type ViewContext } from './disk-view.ts'
 import { growPartition, growthOf } from './divided-drive.ts'
@@ -180,6 +181,7 @@ export class Disks {
         data: { ...losses },
       })
     }
+    refuseUnverifiedSurvivors(state, new Set(ids), seen)
     if (losses.stuck > 0 && ids.some(one => available.has(one))) {
       const context = { nowMs: await this.#cluster.nowMs(), drain: `shoal disk drain ${target}` }
       refuseLockedReplicas(state, new Set(ids), context)

@@ -92,6 +92,8 @@ scenario('the only replica left after a power failure waits for the operator', a
   )
   await assertReadWaits()
   assert.match(await recoverPolicy().then(JSON.stringify, String), 'shoal cluster vouch')
+  const removal = ['peer', 'remove', 'p1', '--force', '--allow-degraded', '--confirm', 'p1']
+  assert.match(await demo.json('p3', ...removal).then(JSON.stringify, String), 'not confirmed')
   await recoverPolicy('--restored')
   await read(0xaa)
   for (const peer of late) renameSync(awayOf(peer), diskOf(peer))

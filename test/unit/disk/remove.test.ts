@@ -12,6 +12,10 @@ import { settled } from '../../helpers/fixtures/reconcile-fixture.ts'
 
 const removal = suite('removal of disks')
 
+const unverified = new Set<number>()
+const isUnverified = (disk: number) => unverified.has(disk)
+removal.before.each(() => unverified.clear())
+
 /** Returns the disk service of peer `self`, with the stores of the given disks failed. */
 function disksOf(state: ClusterState, self: number, ...failed: number[]): Disks {
   const local = state.disks
@@ -35,7 +39,7 @@ function disksOf(state: ClusterState, self: number, ...failed: number[]): Disks 
     whyHealthUnknown: () => null,
     used: () => [],
     writes: () => [],
-    seen: async () => ({ self, isPeerUnreachable: () => false, storeState }),
+    seen: async () => ({ self, isPeerUnreachable: () => false, storeState, isUnverified }),
     maxReplicasWithout,
     selfId: () => self,
     listFault: async () => null,
@@ -49,6 +53,17 @@ removal('one of two stores that wait for each other can be removed', async () =>
   for (const pg of state.policies[0]!.pgs) pg.in_sync = [1, 2]
   const disks = disksOf(state, 1, 1, 2)
   assert.is((await disks.remove(1, { force: true, allow_degraded: true })).state, 'out')
+})
+
+removal('an absent disk stays while the only other replica is unverified', async () => {
+  const state = settled()
+  for (const pg of state.policies[0]!.pgs) pg.in_sync = [1, 2]
+  state.peers[1]!.state = 'down'
+  const remove = () => disksOf(state, 1).remove(2, { force: true, allow_degraded: true })
+  unverified.add(1)
+  assert.match((await remove().catch(thrown => thrown)).next, 'on p1, unless restored')
+  unverified.clear()
+  assert.is((await remove()).state, 'out')
 })
 
 removal('a peer that is still marked down can replace its own disk', async () => {

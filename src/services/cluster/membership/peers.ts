@@ -22,6 +22,7 @@ import { releaseAdvice } from '../../../state/exports/held-elsewhere.ts'
 import { isStrandedReader, readerRelease } from '../../../state/exports/readers.ts'
 import { countReplicas, describeLoss } from '../../../state/holdings.ts'
 import { refuseLockedReplicas } from '../../../state/locks.ts'
+import { refuseUnverifiedSurvivors } from '../../../state/unverified-survivors.ts'
 import { Abilities } from '../abilities.ts'
 import { type PeerView, type PresenceOf, peerView } from '../views.ts'
 import { replacedSuffix } from './replaced-peers.ts'
@@ -173,6 +174,7 @@ export class Peers {
     const isServing = disks.every(disk => available.has(disk.id))
     const left = availableDisksWithout(ids, state, seen)
     const loss = this.#init.assessRemoval(state, ids, left)
+    refuseUnverifiedSurvivors(state, ids, seen)
     if (loss.stuck > 0) {
       const context = { nowMs: await this.#cluster.nowMs(), drain: `shoal peer drain ${name}` }
       refuseLockedReplicas(state, new Set([...ids].filter(id => available.has(id))), context)
