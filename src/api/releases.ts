@@ -7,6 +7,7 @@ import { fromProblem, type Problem, ShoalError } from '../common/errors.ts'
 import { isSnapshotName } from '../common/names.ts'
 import { currentBoot } from '../common/os/boot.ts'
 import type { Caller } from '../common/roles.ts'
+import { noteChange } from '../data/change-watch.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { attachedOn, attachmentOn, type ClusterState, type VolumeRecord } from '../data/state.ts'
 import { volumeNamed } from '../data/state-delta.ts'
@@ -178,6 +179,8 @@ export class Releases {
     })
     const reply = await json(response!)
     if (response!.statusCode !== 200) throw fromProblem(reply as Problem)
+    // No transaction of this request shows what the other peer has done.
+    if ((reply as { outcome: ReleaseOutcome }).outcome !== 'absent') noteChange()
     await this.#cluster.catchUp()
   }
 }

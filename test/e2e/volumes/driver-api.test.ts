@@ -25,7 +25,9 @@ async function exportOn(peer: string, volume: string, settings: object = {}): Pr
 
 async function release(name: string, peer: string): Promise<string> {
   const body = { peer, force: false }
-  return (await api().call('volume.release', { params: { name }, body })).outcome
+  const reply = await api().call('volume.release', { params: { name }, body })
+  assert.is('changed' in reply && reply.changed, reply.outcome !== 'absent')
+  return reply.outcome
 }
 
 before(test, () => demo.up('--disk-size', '256MiB'))
