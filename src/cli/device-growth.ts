@@ -42,7 +42,8 @@ function describeLag({ volume, device, size, resize_error }: Device): string {
     return `${device || volume} has not grown yet; check with: shoal device list`
   return (
     `${device} still has ${formatSize(size)}: ${resize_error}\n` +
-    `next: stop using the device, then: shoal detach ${volume} && shoal attach ${volume}`
+    'next: stop and start its container, or unmount it with shoal umount and mount it again; ' +
+    `if you have attached it yourself: shoal detach ${volume} && shoal attach ${volume}`
   )
 }
 
@@ -50,6 +51,6 @@ function describeRemote(name: string, { peer, via }: NonNullable<Volume['attache
   if (via !== 'ublk') return `the device on ${peer} grows automatically`
   return (
     `the device on ${peer} grows automatically if that peer runs Linux 6.16 or newer; ` +
-    `otherwise detach ${name} there and attach it again`
+    `otherwise it grows when ${name} is next attached or mounted there, or its container is restarted`
   )
 }

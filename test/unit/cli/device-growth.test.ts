@@ -21,7 +21,8 @@ growth('waits for a local device to grow', async () => {
 growth('explains a device that cannot grow, lags or is on another peer', async () => {
   const notes = async (one: typeof device) =>
     (await awaitDeviceGrowth(volume, async () => [one], 0)).join()
-  assert.match(await notes({ ...device, resize_error: 'too old' }), /1MiB: too old\n.*detach db/)
+  const advice = /1MiB: too old\n.*container.*shoal umount.*detach db/
+  assert.match(await notes({ ...device, resize_error: 'too old' }), advice)
   assert.match(await notes(device), /has not grown yet/)
   assert.match(await notes({ ...device, state: 'fenced', generation: 2 }), /on p2 grows/)
 })
