@@ -15,7 +15,7 @@ import { inspectVolume } from '../drivers/docker/engines.ts'
 import { relayedSocket } from '../drivers/docker/relay.ts'
 import { createPluginServer } from '../drivers/docker/server.ts'
 import { run } from '../filesystems/file-systems.ts'
-import { keepListening, listen } from './api/listener.ts'
+import { keepListening, listen, restoreWhenLost } from './api/listener.ts'
 
 const relayUnit = 'shoal-docker.socket'
 /** The path on which `relayUnit` listens. */
@@ -75,6 +75,9 @@ export async function startDockerPlugin(
   try {
     await listen(app, socket, undefined)
     keepListening(app, socket, undefined, loops)
+    // systemd does not notice the loss of a unit's socket, and Docker would create local volumes.
+    if (socket === relayedSocket)
+      restoreWhenLost(publicSocket, loops, () => run('systemctl', ['restart', relayUnit]))
   } catch (thrown) {
     const { message, why } = toShoalError(thrown)
     const next = 'set docker.socket to another path, or docker.enabled to false'

@@ -1,6 +1,7 @@
 // Gives a listening unix socket its file back, after an operator or a cleaner of old files has deleted that.
 import { once } from 'node:events'
-import type { Server } from 'node:net'
+import { lstat } from 'node:fs/promises'
+import { createConnection, type Server } from 'node:net'
 import { dirname } from 'node:path'
 import { exists } from './exists.ts'
 import { makeDir } from './make-dir.ts'
@@ -31,6 +32,36 @@ export async function listenAgainIfDeleted(
     'listening',
   )
   return true
+}
+
+/**
+ * Notes which file is at `path`, and returns a check of whether that socket is lost: deleted, or replaced
+ * by a file on which no process listens. The check does not connect to the original socket, because that
+ * would start the service of a socket unit.
+ */
+export async function watchSocket(path: string): Promise<() => Promise<boolean>> {
+  const identify = () =>
+    lstat(path).then(
+      ({ dev, ino }) => `${dev}:${ino}`,
+      () => null,
+    )
+  const original = await identify()
+  return async () => {
+    const found = await identify()
+    return found === null || (found !== original && !(await isListening(path)))
+  }
+}
+
+/** Returns whether a process accepts connections at `path`. */
+export function isListening(path: string): Promise<boolean> {
+  return new Promise(resolve => {
+    const socket = createConnection(path)
+    socket.once('connect', () => {
+      socket.destroy()
+      resolve(true)
+    })
+    socket.once('error', () => resolve(false))
+  })
 }
 
 /** Runs the synchronous `create`, so that no other user can open the files that it creates. */

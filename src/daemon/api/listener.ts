@@ -2,7 +2,6 @@
 // another daemon serves, and sets the permissions. `Control` calls it at startup.
 
 import { lstat, rm } from 'node:fs/promises'
-import { createConnection } from 'node:net'
 import { basename, dirname } from 'node:path'
 import type { FastifyInstance } from 'fastify'
 import { ShoalError } from '../../common/errors.ts'
@@ -11,8 +10,10 @@ import { setAccess } from '../../common/os/accounts.ts'
 import { makeDir } from '../../common/os/make-dir.ts'
 import {
   deletionCheckMs,
+  isListening,
   listenAgainIfDeleted,
   ownerOnlyUmask,
+  watchSocket,
 } from '../../common/os/unix-socket.ts'
 import { socketPathBytesMax } from '../../common/paths.ts'
 
@@ -41,7 +42,7 @@ export async function listen(
   await setAccess(path, group)
 }
 
-/** Creates the socket of a listening `app` again whenever its file is deleted, until `loops` stop. */
+/** Creates the socket of a listening `app` again whenever it is lost, until `loops` stop. */
 export function keepListening(
   app: FastifyInstance,
   path: string,
@@ -50,8 +51,20 @@ export function keepListening(
 ): void {
   let isClosed = false
   loops.onStop(() => (isClosed = true))
-  loops.repeat(`restore the socket ${basename(path)}`, deletionCheckMs, async () => {
+  restoreWhenLost(path, loops, async () => {
+    await removeStaleSocket(path)
     if (await listenAgainIfDeleted(app.server, path, () => isClosed)) await setAccess(path, group)
+  })
+}
+
+/** Calls `restore` whenever the socket at `path` has been deleted, or replaced by a dead one. */
+export function restoreWhenLost(path: string, loops: Loops, restore: () => Promise<unknown>): void {
+  let watch = watchSocket(path)
+  loops.repeat(`restore the socket ${basename(path)}`, deletionCheckMs, async () => {
+    const isLost = await watch
+    if (!(await isLost())) return
+    await restore()
+    watch = watchSocket(path)
   })
 }
 
@@ -87,15 +100,4 @@ async function removeStaleSocket(path: string): Promise<void> {
     })
   }
   await rm(path, { force: true })
-}
-
-function isListening(path: string): Promise<boolean> {
-  return new Promise(resolve => {
-    const socket = createConnection(path)
-    socket.once('connect', () => {
-      socket.destroy()
-      resolve(true)
-    })
-    socket.once('error', () => resolve(false))
-  })
 }

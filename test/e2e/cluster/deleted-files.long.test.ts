@@ -1,13 +1,15 @@
 // Deletes the sockets, pid files and logs of a running peer, as a cleaner of old files does. All must return
 // with their permissions, and without a restart of either process.
-import { existsSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
-import { connect } from 'node:net'
+import { once } from 'node:events'
+import { existsSync, readdirSync, readFileSync, renameSync, rmSync, statSync } from 'node:fs'
+import { connect, createServer } from 'node:net'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { readDemo } from '../../../src/clients/demo/demo-file.ts'
 import { findProcesses } from '../../../src/clients/demo/peer-process.ts'
 import { dockerSocketOf } from '../../../src/clients/demo/plan.ts'
+import { isListening } from '../../../src/common/os/unix-socket.ts'
 import { type PeerPaths, peerPaths } from '../../../src/common/paths.ts'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
@@ -57,6 +59,19 @@ test('the files of the control process return, each time', async () => {
     await expectReturn([apiSocket, dockerSocketOf(peer()), controlPid, dataPid, serviceMark])
     await demo.json('p1', 'volume', 'list')
   }
+})
+
+test('a socket that was replaced returns once its replacement is dead', async () => {
+  for (const path of [dockerSocketOf(peer()), paths.apiSocket]) {
+    let checks = 0
+    const other = createServer(() => checks++).listen(`${path}.new`)
+    await once(other, 'listening')
+    renameSync(`${path}.new`, path)
+    // The daemon's check finds a live socket, and must leave it alone.
+    await until('two checks', () => checks >= 2).finally(() => other.close())
+    await until(`the return of ${path}`, () => isListening(path))
+  }
+  await demo.json('p1', 'volume', 'list')
 })
 
 test('the log of the data process returns, with its old and its new lines', async () => {

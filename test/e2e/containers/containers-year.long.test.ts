@@ -157,6 +157,16 @@ test('a dropped table returns its space to the pool', async () => {
   await pair.until('the trim', async () => (await show('pgdata')).used! < used - 6 * mib)
 })
 
+test("the plugin's socket returns after its directory was recreated, and after its unit was stopped", async () => {
+  const list =
+    'curl -fsS --unix-socket /run/docker/plugins/shoal.sock -d {} http://shoal/VolumeDriver.List'
+  const recreate = 'rm -r /run/docker/plugins; mkdir /run/docker/plugins'
+  for (const loss of [recreate, 'systemctl stop shoal-docker.socket']) {
+    await n2.run(loss)
+    await pair.until('the socket', () => n2.run(`${list} | grep pgdata`))
+  }
+})
+
 test('no engine gets a local volume while Shoal is stopped, and the database outlives a restart', async () => {
   await n2.run('systemctl stop shoal; docker create --name late -v pgdata:/db base /bin/true')
   assert.is(await n2.run('docker volume inspect -f "{{.Driver}}" pgdata'), 'shoal\n')
