@@ -44,7 +44,9 @@ test('PostgreSQL serves its rows from a restored, an imported and a cloned volum
       SHOAL_VM_ENGINES: unpackEngines(dir, 'docker.io'),
       SHOAL_VM_POSTGRES: programs,
     }
-    const options = { limitSeconds: 3_600, memoryMib: 3072, args: ['databases'], isVerbose: true }
+    // Docker's timeouts are fixed, and would expire on a busy host.
+    const machine = { memoryMib: 3072, cpus: 1, isPaced: true }
+    const options = { ...machine, limitSeconds: 3_600, args: ['databases'], isVerbose: true }
     runInGuest('containers/all', env, options)
   } finally {
     for (const one of [program, cluster]) one.remove()

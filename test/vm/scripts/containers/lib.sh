@@ -1,6 +1,6 @@
 # Shared by the guest scripts that test mounts and container engines against complete peers.
 # SHOAL_VM_PROGRAM: a directory with bin/shoal, as packed. SHOAL_VM_CLUSTER: a directory with
-# peers.tar. SHOAL_VM_ENGINES: the unpacked Debian packages of the engines.
+# peers.tar. SHOAL_VM_ENGINES: the unpacked Debian packages of the engines, if any are needed.
 . "$SHOAL_ROOT/test/vm/scripts/common.sh"
 
 cluster=$SHOAL_VM_CLUSTER
@@ -38,6 +38,8 @@ refused_with() {
   grep -q "$wanted" /run/refused.log || die "$* did not print: $wanted"
 }
 
+has_ublk() { modinfo ublk_drv >/dev/null 2>&1; }
+
 # The peers share one machine, so each has directories of its own for its links and its plugin.
 plugin_of() { echo "/run/plugins-$1/shoal.sock"; }
 start_control() {
@@ -50,15 +52,18 @@ await_peer() { until_true 900 is_healthy "$1" || die "$1 does not become healthy
 
 # Starts the peers, installs the engines, and builds a minimal root file system in /run/image.
 bring_up() {
-  modprobe -a ublk_drv xfs
+  modprobe xfs
+  ! has_ublk || modprobe ublk_drv
   mount -t cgroup2 cgroup2 /sys/fs/cgroup
   # The cluster state holds absolute paths, so the cluster must lie where it was created.
   cp "$cluster/peers.tar" /run/
   mount -t tmpfs -o size=80% tmpfs "$cluster"
   tar -xSf /run/peers.tar -C "$cluster"
-  mount -t overlay -o "lowerdir=$SHOAL_VM_ENGINES/usr:/usr" overlay /usr
-  mount --bind "$SHOAL_VM_KERNEL/lib/modules" /lib/modules
-  cp -an "$SHOAL_VM_ENGINES/etc" /
+  if [ -n "${SHOAL_VM_ENGINES:-}" ]; then
+    mount -t overlay -o "lowerdir=$SHOAL_VM_ENGINES/usr:/usr" overlay /usr
+    mount --bind "$SHOAL_VM_KERNEL/lib/modules" /lib/modules
+    cp -an "$SHOAL_VM_ENGINES/etc" /
+  fi
   mkdir -p /var/lib/lxc
   for peer in "$cluster"/p?; do start_control "${peer##*/}"; done
   mkdir -p /run/image/bin /run/image/proc /run/image/dev /run/image/sys /run/image/d
