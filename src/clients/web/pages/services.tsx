@@ -6,7 +6,7 @@ import { PeerLinks } from '../components/peer-links.tsx'
 import { type Column, PagedTable } from '../components/table.tsx'
 import { BackLink, Card, Facts, PageHeader, Pending, StateBadge } from '../components/ui.tsx'
 import { foundData, useQuery } from '../data/hooks.ts'
-import { orDash } from '../data/text.ts'
+import { orDash, showTime } from '../data/text.ts'
 import { ServicePeers } from '../panels/service.tsx'
 
 type Service = Reply<'service.show'>
@@ -69,7 +69,7 @@ export function ServicePage({ name }: { name: string }) {
                   : orDash(null),
                 Probe: service.probe ?? orDash(null),
                 Supervision: service.unsupervised_until
-                  ? `suspended until ${service.unsupervised_until}`
+                  ? `suspended until ${showTime(service.unsupervised_until)}`
                   : 'active',
                 'Served by': servedBy(service),
               }}
