@@ -282,7 +282,8 @@ impl Stores {
     }
 
     pub(super) fn on_reformatted(&mut self, disk: DiskId, reason: &str) {
-        let message = format!("{disk} is damaged ({reason}) and is rebuilt from other replicas");
+        let message =
+            format!("{disk} had no usable store ({reason}), and is rebuilt from other replicas");
         self.context.record_disk_event(disk, Severity::Error, "store_rebuilt", message);
         self.start(disk);
     }
