@@ -15,6 +15,8 @@ const description =
 const unlisted = [
   // The protocol between two clusters.
   /^(replica|channel)\./,
+  // The dialogs of the console. A program sends a whole schedule, and reads a refusal during its upload.
+  /^(import\.check|named_schedule\.change)$/,
   // The protocol between the peers that record the trends.
   /^trend\.periods$/,
   // The steps of `shoal login`, `qualify`, `snapshot send` and `backup restore --cluster`.
