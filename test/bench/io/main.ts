@@ -1,7 +1,7 @@
 // `npm run bench`: measures a raw disk and a replicated volume with fio, and prints JSON. `--doc`
 // also updates docs/internals/performance.md. `--part` with `io`, `snapshots`, `erasure`,
 // `shared`, `iscsi`, `cache`, `second-site` or `drivers` measures and updates only that part. `--part large-disk`
-// measures a store of `--gib`. `--part peers` is a program of its own, ../peers/main.ts.
+// and `--part real-size` measure a store of `--gib`. `--part peers` is a program of its own, ../peers/main.ts.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -21,7 +21,7 @@ import { causesHeading, cephHeading, comparisonHeading, performancePage, withKep
 import { measureSecondSite, siteHeading, withSiteSection } from './second-site.ts'
 import { measureShared, sharedHeading, withSharedSection } from './shared.ts'
 import { measureSnapshots, snapshotHeading, withSnapshotSection } from './snapshots.ts'
-import { measureLargeDisk, measureStore, type StoreReport } from './store-alone.ts'
+import { measureLargeDisk, measureRealSize, measureStore, type StoreReport } from './store-alone.ts'
 
 export interface Row {
   shape: string
@@ -179,7 +179,7 @@ const { values } = parseArgs({
     doc: { type: 'boolean', default: false },
     /** `all`, or one part. The sections of a part that is not measured are preserved. */
     part: { type: 'string', default: 'all' },
-    gib: { type: 'string', default: '2048' },
+    gib: { type: 'string' },
     /** The size of the mirrored volume. */
     mib: { type: 'string', default: '1024' },
   },
@@ -197,9 +197,11 @@ const second_site = wants('second-site')
   ? await measureSecondSite(seconds, Number(values.mib))
   : undefined
 const drivers = wants('drivers') ? await measureDrivers() : undefined
-const large_disk = wants('large-disk') ? await measureLargeDisk(Number(values.gib)) : undefined
-const parts = { snapshots, erasure, shared, iscsi, cache, second_site, drivers, large_disk }
-const report = { ...io, ...parts }
+const gib = (byDefault: number) => Number(values.gib ?? byDefault)
+const large_disk = wants('large-disk') ? await measureLargeDisk(gib(2048)) : undefined
+const real_size = wants('real-size') ? await measureRealSize(gib(32)) : undefined
+const parts = { snapshots, erasure, shared, iscsi, cache, second_site, drivers }
+const report = { ...io, ...parts, large_disk, real_size }
 process.stdout.write(`${JSON.stringify(report, null, 2)}\n`)
 if (values.doc) {
   let page = readFileSync(path, 'utf8')
@@ -221,6 +223,7 @@ if (values.doc) {
     '## Failover and many volumes',
     '## Fair sharing',
     '## Many peers',
+    '## Full disks',
     '## Large disks',
   ]
   if (io) page = withKept(performancePage(io), page, kept)

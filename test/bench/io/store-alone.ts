@@ -45,7 +45,12 @@ export async function measureLargeDisk(gib: number): Promise<Record<string, numb
   return Object.assign({}, ...(await runStore<object>('large_disk', gib)))
 }
 
-async function runStore<Row>(example: string, amount: number): Promise<Row[]> {
+/** Counts the disk commands of small requests on a simulated disk with `gib` of data. */
+export async function measureRealSize(gib: number): Promise<Record<string, number>> {
+  return Object.assign({}, ...(await runStore<object>('large_disk', gib, 'real-size')))
+}
+
+async function runStore<Row>(example: string, amount: number, ...parts: string[]): Promise<Row[]> {
   const examples = process.env.SHOAL_BENCH_EXAMPLES
   if (!examples) throw new Error('SHOAL_BENCH_EXAMPLES is not set: run npm run bench')
   const dir = mkdtempSync(join(tmpdir(), 'shoal-bench-'))
@@ -53,6 +58,7 @@ async function runStore<Row>(example: string, amount: number): Promise<Row[]> {
     const { stdout } = await promisify(execFile)(join(examples, example), [
       join(dir, 'store'),
       `${amount}`,
+      ...parts,
     ])
     const lines = stdout.split('\n').filter(line => line.startsWith('{'))
     return lines.map(line => JSON.parse(line) as Row)

@@ -110,6 +110,14 @@ pub struct Memory {
     pub tables: u64,
 }
 
+impl Memory {
+    /// Returns the sum of all components.
+    pub fn total(&self) -> u64 {
+        let caches = self.index_cache + self.crc_cache;
+        self.index + self.dirty + self.crc_overlay + self.free_map + self.tables + caches
+    }
+}
+
 /// What one recovery read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryStats {

@@ -6,11 +6,13 @@ use shoal_types::checksum::block_crc;
 use shoal_types::message::{Body, Encoding};
 use shoal_types::rng::SeededRng;
 use shoal_types::split::PgMapping;
-use shoal_types::{LayerId, PgEpoch, PgId, PolicyId, StoreError, StoreOp, Version, VolumeId};
+use shoal_types::{
+    LayerId, PgEpoch, PgId, PolicyId, StoreError, StoreOp, StoreReply, Version, VolumeId,
+};
 
 use crate::media::{Medium, ZEROS};
 
-pub const BLOCKS_PER_EXTENT: u64 = 1024;
+const BLOCKS_PER_EXTENT: u64 = 1024;
 pub const VOLUME: VolumeId = VolumeId(1);
 pub const MAPPING: PgMapping = PgMapping {
     policy: PolicyId(1),
@@ -56,6 +58,8 @@ pub struct Driver<M> {
     pub stamp: PgEpoch,
     /// The number of ops that were rejected for lack of space.
     pub refused: u64,
+    /// The reply of the last op that has succeeded.
+    pub last_reply: StoreReply,
     /// The processor time of each call of the store, in microseconds, if that is measured.
     pub steps_us: Option<Vec<u32>>,
     pub random: SeededRng,
@@ -77,6 +81,7 @@ impl<M: Medium> Driver<M> {
             layer,
             stamp,
             refused: 0,
+            last_reply: StoreReply::Done,
             steps_us: None,
             random,
             seq,
@@ -105,8 +110,14 @@ impl<M: Medium> Driver<M> {
 
     /// Submits a write of zeros to one block.
     pub fn write(&mut self, token: u64, block: u64) {
-        self.seq += 1;
         let crcs = vec![block_crc(self.layer, block, &ZEROS)];
+        let data = Bytes::from_static(&ZEROS);
+        self.submit_body(token, block, Body::Data { data, crcs, encoding: Encoding::PLAIN });
+    }
+
+    /// Submits the volume's next write.
+    pub fn submit_body(&mut self, token: u64, block: u64, body: Body) {
+        self.seq += 1;
         let write = StoreOp::Write {
             volume: VOLUME,
             pg: self.pg_of(block),
@@ -115,7 +126,7 @@ impl<M: Medium> Driver<M> {
             version: Version::new(1, self.seq),
             stamp: self.stamp,
             watermark: Some(Version::new(1, self.seq - 1)),
-            body: Body::Data { data: Bytes::from_static(&ZEROS), crcs, encoding: Encoding::PLAIN },
+            body,
             origin: Default::default(),
         };
         self.submit(token, write);
@@ -133,8 +144,11 @@ impl<M: Medium> Driver<M> {
             match output {
                 Output::Io(io) => self.medium.submit(io),
                 Output::Done { token, result } => {
-                    self.refused += u64::from(result == Err(StoreError::NoSpace));
-                    assert!(matches!(result, Ok(_) | Err(StoreError::NoSpace)), "{result:?}");
+                    match result {
+                        Ok(reply) => self.last_reply = reply,
+                        Err(StoreError::NoSpace) => self.refused += 1,
+                        Err(error) => panic!("{error:?}"),
+                    }
                     finished.push(token);
                     until_us = 0;
                 }

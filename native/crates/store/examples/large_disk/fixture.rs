@@ -11,21 +11,27 @@ use shoal_types::checksum::block_crc;
 use shoal_types::split::PgMapping;
 use shoal_types::{DiskId, PgEpoch, PgId, Raise, StoreOp, Version};
 
-use crate::driver::{BLOCKS_PER_EXTENT, Driver, MAPPING, VOLUME, format, recover};
+use crate::driver::{Driver, MAPPING, VOLUME, format, recover};
 use crate::media::{Content, Medium, Model, ZEROS};
 
 pub const BLOCKS_PER_GIB: u64 = 1 << 18;
+/// The size of the writes that fill a volume (1 MiB).
+pub const PIECE_BLOCKS: u64 = 256;
 const DEPTH: usize = 64;
 const IDENTITY: Identity =
     Identity { cluster_id: [1; 16], disk: DiskId(1), store_uuid: [2; 16], incarnation: 1 };
 
+/// Returns the budget of a peer's only store, if the peer has this much memory.
+pub fn budget(memory_bytes: u64) -> Budget {
+    let dirty_bytes = (memory_bytes / 4).min(256 << 20);
+    let crc_cache_bytes = memory_bytes / 16;
+    let index_bytes = memory_bytes - dirty_bytes - crc_cache_bytes;
+    Budget { dirty_bytes, crc_cache_bytes, index_bytes, ..Budget::default() }
+}
+
 /// Returns the parameters with which a peer opens such a disk by default.
 pub fn params(device_bytes: u64, log_bytes: Option<u64>) -> Params {
-    let bytes = (device_bytes / 2048).max(512 << 20);
-    let dirty_bytes = (bytes / 4).min(256 << 20);
-    let crc_cache_bytes = bytes / 16;
-    let index_bytes = bytes - dirty_bytes - crc_cache_bytes;
-    let budget = Budget { dirty_bytes, crc_cache_bytes, index_bytes, ..Budget::default() };
+    let budget = budget((device_bytes / 2048).max(512 << 20));
     let cluster_id = IDENTITY.cluster_id;
     Params { cluster_id, disk: None, device_bytes, log_bytes, start_id: 1, budget }
 }
@@ -44,21 +50,22 @@ pub fn build(mut medium: Model, params: Params, blocks: u64) -> Driver<Model> {
     let layer = driver.layer;
     let raise = Raise { pgs: pgs().map(|pg| (pg, PgEpoch(1))).collect(), ..Raise::default() };
     driver.run([StoreOp::OpenLayer { volume: VOLUME, layer }, StoreOp::Raise(raise)]);
-    preload(&mut driver, blocks);
+    preload(&mut driver, 0..blocks / PIECE_BLOCKS);
     driver
 }
 
-fn preload(driver: &mut Driver<Model>, blocks: u64) {
+/// Fills these pieces of the volume, in the given order, as one write of each would.
+pub fn preload(driver: &mut Driver<Model>, pieces: impl Iterator<Item = u64>) {
     let layer = driver.layer;
-    // A CRC is affine, so that of a block follows from those of its extent and of its offset.
+    // A CRC is affine, so that of a block follows from those of its piece and of its offset.
     let crc = |block| block_crc(layer, block, &ZEROS);
-    let by_offset: Vec<u32> = (0..BLOCKS_PER_EXTENT).map(|offset| crc(offset) ^ crc(0)).collect();
-    for block in (0..blocks).step_by(BLOCKS_PER_EXTENT as usize) {
+    let by_offset: Vec<u32> = (0..PIECE_BLOCKS).map(|offset| crc(offset) ^ crc(0)).collect();
+    for (seq, block) in (1..).zip(pieces.map(|piece| piece * PIECE_BLOCKS)) {
         driver.settle();
         let first = crc(block);
         let crcs: Vec<u32> = by_offset.iter().map(|offset| first ^ offset).collect();
         let at = (driver.pg_of(block), layer, block);
-        driver.store.preload(at, (Version::new(1, 1), PgEpoch(1)), &crcs);
+        driver.store.preload(at, (Version::new(1, seq), PgEpoch(1)), &crcs);
     }
     driver.store.checkpoint();
     driver.settle();
@@ -135,7 +142,7 @@ pub fn enlarge(path: &Path, gib: u64) -> Result<(), Box<dyn Error>> {
     driver.stamp = epochs.min().ok_or("the store has no PG")?;
     driver.run([StoreOp::OpenLayer { volume: VOLUME, layer }, StoreOp::Raise(raise)]);
     driver.fold();
-    preload(&mut driver, gib * BLOCKS_PER_GIB);
+    preload(&mut driver, 0..gib * BLOCKS_PER_GIB / PIECE_BLOCKS);
     age(&mut driver, gib * BLOCKS_PER_GIB, 497);
     Ok(file.sync_all()?)
 }

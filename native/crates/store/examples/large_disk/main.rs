@@ -3,13 +3,15 @@
 //!
 //! `large_disk FILE GIB [PART...]` runs the parts `file`, `full` and `rotating`, by default all. The
 //! part `enlarge` instead turns the disk of a stopped peer into a fixture, for a test, and `open`
-//! only opens the fixture of an earlier run.
+//! only opens the fixture of an earlier run. The part `real-size` counts disk commands, and needs no
+//! file.
 // A benchmark needs the real clock.
 #![allow(clippy::disallowed_methods)]
 
 mod driver;
 mod fixture;
 mod media;
+mod real_size;
 mod rotating;
 
 use std::error::Error;
@@ -49,6 +51,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         match *part {
             "file" => measure_file(Path::new(path), gib)?,
             "open" => drop(open(Path::new(path), file_params(gib))?),
+            "real-size" => real_size::measure(gib),
             "full" => fill_up(gib.div_ceil(128)),
             "enlarge" => fixture::enlarge(Path::new(path), gib)?,
             "rotating" => rotating::measure(gib.div_ceil(8) * BLOCKS_PER_GIB),

@@ -36,6 +36,11 @@ pub enum Content {
 
 impl Content {
     fn read(&self, offset: u64, len: u64) -> Bytes {
+        if let Self::Memory(cells) = self
+            && len == CELL as u64
+        {
+            return cells.get(&offset).cloned().unwrap_or(Bytes::from_static(&ZEROS));
+        }
         let mut data = vec![0; len as usize];
         match self {
             Self::File(file) => file.read_exact_at(&mut data, offset).expect("the file works"),
@@ -97,18 +102,46 @@ impl Drive {
     }
 }
 
+/// The numbers and sizes of the commands that a [`Model`] has executed.
+#[derive(Clone, Copy, Default)]
+pub struct Commands {
+    pub reads: u64,
+    pub read_bytes: u64,
+    pub writes: u64,
+    pub written_bytes: u64,
+}
+
+impl Commands {
+    pub fn since(self, before: Self) -> Self {
+        Self {
+            reads: self.reads - before.reads,
+            read_bytes: self.read_bytes - before.read_bytes,
+            writes: self.writes - before.writes,
+            written_bytes: self.written_bytes - before.written_bytes,
+        }
+    }
+}
+
 /// A disk and its log device in simulated time. The processor takes none of it.
 pub struct Model {
     content: Content,
     /// Indexed by [`Device`]. By default, commands take no time.
     pub drives: [Drive; 2],
+    pub commands: Commands,
     now_us: u64,
     in_flight: BTreeMap<(u64, IoId), Option<Bytes>>,
 }
 
 impl Model {
     pub fn new(content: Content) -> Self {
-        Self { content, drives: Default::default(), now_us: 0, in_flight: BTreeMap::new() }
+        let commands = Commands::default();
+        Self {
+            content,
+            drives: Default::default(),
+            commands,
+            now_us: 0,
+            in_flight: BTreeMap::new(),
+        }
     }
 
     pub fn in_memory() -> Self {
@@ -125,10 +158,14 @@ impl Medium for Model {
         let drive = &mut self.drives[io.kind.device() as usize];
         let (end_us, data) = match io.kind {
             IoKind::Read { offset, len } => {
+                self.commands.reads += 1;
+                self.commands.read_bytes += len;
                 (drive.serve(self.now_us, offset, len), Some(self.content.read(offset, len)))
             }
             IoKind::Write { offset, bufs, .. } => {
                 let len = bufs.iter().map(|buf| buf.len() as u64).sum();
+                self.commands.writes += 1;
+                self.commands.written_bytes += len;
                 self.content.write(offset, bufs);
                 (drive.serve(self.now_us, offset, len), None)
             }
