@@ -223,7 +223,7 @@ fn recover(medium: &Medium) -> Result<RecoveredStore, RecoveryError> {
         device_bytes: medium.store_bytes(),
         log_bytes,
         start_id: 0,
-        budget: Budget { index_bytes: INDEX_BYTES, ..Budget::default() },
+        budget: Budget { memory_bytes: INDEX_BYTES, ..Budget::default() },
     });
     while let Some(DiskIo { id, kind }) = recovery.poll() {
         let result = match kind {

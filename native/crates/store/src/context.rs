@@ -14,7 +14,7 @@ use crate::ondisk::packed_piece::PieceCodec;
 use crate::ondisk::superblock::Superblock;
 use crate::params::{Budget, Identity};
 use crate::state::State;
-use crate::stats::Stats;
+use crate::stats::{ReadCounters, Stats};
 
 pub(crate) struct Context {
     pub identity: Identity,
@@ -32,6 +32,7 @@ pub(crate) struct Context {
     pub state: State,
     pub codec: PieceCodec,
     pub counters: Stats,
+    pub reads: ReadCounters,
     pub out: Outbox,
 }
 

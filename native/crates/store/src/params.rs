@@ -64,13 +64,12 @@ pub struct Params {
 /// Limits on a store's memory and background I/O.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
-    /// Memory for data that is logged but not folded. At the limit, writes wait for a fold.
+    /// All memory of the store. Index pages and checksums are cached in what the rest leaves of it.
+    /// It limits only speed; a directory of pages that needs more gets it.
+    pub memory_bytes: u64,
+    /// The part of it that data may take which is logged but not folded. At the limit, writes wait
+    /// for a fold.
     pub dirty_bytes: u64,
-    /// Memory for cached checksum pages.
-    pub crc_cache_bytes: u64,
-    /// Memory for the index: its directory, its overlay and cached pages. It limits only speed; a
-    /// directory that needs more gets it.
-    pub index_bytes: u64,
     /// Maximum number of fold or checkpoint writes in flight.
     pub background_depth: u32,
     /// The same limit while the log and memory are less than 5/8 full.
@@ -82,9 +81,8 @@ pub struct Budget {
 impl Default for Budget {
     fn default() -> Self {
         Self {
+            memory_bytes: 512 << 20,
             dirty_bytes: 64 << 20,
-            crc_cache_bytes: 16 << 20,
-            index_bytes: 512 << 20,
             background_depth: 16,
             gentle_depth: 2,
             discard_rate: 0,

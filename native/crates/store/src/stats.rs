@@ -1,5 +1,7 @@
 //! The statistics that a store reports, for status output and metrics.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 /// Gauges, and counters since the store was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
@@ -81,6 +83,14 @@ pub struct Stats {
     pub index_reads: u64,
     /// Checksum pages that reads had to fetch.
     pub crc_reads: u64,
+    /// Reads of blocks, including those that other threads have planned.
+    pub reads: u64,
+    /// Reads that had to wait for an index page.
+    pub index_misses: u64,
+    /// Reads whose checksums were not in memory.
+    pub crc_misses: u64,
+    /// The memory budget with which the whole index and all checksums would be cached.
+    pub memory_for_all_metadata: u64,
     /// Key ranges that were lost with their index page, and whose PG is not rebuilt yet.
     pub lost_ranges: u64,
     /// Whether the root has reached its limit.
@@ -89,6 +99,22 @@ pub struct Stats {
     pub fenced: bool,
     /// Memory in use.
     pub memory: Memory,
+}
+
+/// The counters of [`Stats`] that several threads increase, as they plan reads.
+#[derive(Default)]
+pub(crate) struct ReadCounters {
+    pub reads: AtomicU64,
+    pub crc_misses: AtomicU64,
+}
+
+impl ReadCounters {
+    pub fn count(&self, lacks_checksums: bool) {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        if lacks_checksums {
+            self.crc_misses.fetch_add(1, Ordering::Relaxed);
+        }
+    }
 }
 
 /// Memory in use by component, in bytes.

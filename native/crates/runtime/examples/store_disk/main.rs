@@ -17,8 +17,8 @@ use crate::bench::Bench;
 
 const PROCESS: libc::clockid_t = libc::CLOCK_PROCESS_CPUTIME_ID;
 const DATA_BLOCKS: u64 = 1 << 18;
-/// The data set's checksums take 1 MiB. This cache holds an eighth of them.
-const CRC_CACHE_SMALL: u64 = 128 << 10;
+/// The data set's checksums take 1 MiB. With this memory, a store caches about an eighth of them.
+const SMALL_MEMORY_BYTES: u64 = 256 << 10;
 
 /// One workload.
 struct Shape {
@@ -53,7 +53,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let path = args.next().ok_or("usage: store_disk FILE [SECONDS]")?;
     let seconds = args.next().map_or(Ok(5), |text| text.parse())?;
     let path = Path::new(&path);
-    let budget = Budget { dirty_bytes: 128 << 20, crc_cache_bytes: 32 << 20, ..Budget::default() };
+    let budget = Budget { dirty_bytes: 128 << 20, ..Budget::default() };
     Bench::format(path)?;
     let (mut bench, _) = Bench::open(path, budget)?;
     fill(&mut bench);
@@ -61,7 +61,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         measure(&mut bench, shape, shape.name, Duration::from_secs(seconds));
     }
     drop(bench);
-    let small = Budget { crc_cache_bytes: CRC_CACHE_SMALL, ..budget };
+    let small = Budget { memory_bytes: SMALL_MEMORY_BYTES, ..budget };
     let (mut bench, _) = Bench::open(path, small)?;
     for shape in SHAPES.iter().filter(|shape| !shape.is_write && shape.is_random) {
         let name = format!("{}, checksums beyond the cache", shape.name);

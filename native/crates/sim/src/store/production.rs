@@ -148,10 +148,10 @@ impl ProductionStore {
             device_bytes: self.device_bytes,
             log_bytes: None,
             start_id: self.starts,
-            // After every other start, the cache holds only two index pages.
+            // After every other start, the cache holds only a few index pages.
             budget: Budget {
                 dirty_bytes: 1 << 20,
-                index_bytes: if self.starts.is_multiple_of(2) { 12_000 } else { 1 << 20 },
+                memory_bytes: if self.starts.is_multiple_of(2) { 12_000 } else { 2 << 20 },
                 ..Budget::default()
             },
         };

@@ -24,9 +24,7 @@ const IDENTITY: Identity =
 /// Returns the budget of a peer's only store, if the peer has this much memory.
 pub fn budget(memory_bytes: u64) -> Budget {
     let dirty_bytes = (memory_bytes / 4).min(256 << 20);
-    let crc_cache_bytes = memory_bytes / 16;
-    let index_bytes = memory_bytes - dirty_bytes - crc_cache_bytes;
-    Budget { dirty_bytes, crc_cache_bytes, index_bytes, ..Budget::default() }
+    Budget { memory_bytes, dirty_bytes, ..Budget::default() }
 }
 
 /// Returns the parameters with which a peer opens such a disk by default.

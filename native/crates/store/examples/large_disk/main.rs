@@ -21,8 +21,8 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use shoal_store::Params;
 use shoal_store::layout::{CELL_BYTES, Layout};
-use shoal_store::{Budget, Params};
 use shoal_types::{Body, LayerId, PgEpoch, StoreOp, Version, VolumeId};
 
 use crate::driver::{Driver, VOLUME, thread_cpu_us};
@@ -80,8 +80,7 @@ fn measure_file(path: &Path, gib: u64) -> Result<(), Box<dyn Error>> {
     print("fixed_gib_per_tib", fixed as f64 / f64::from(1 << 20) / gib as f64);
     empty_volume(&mut driver);
     checkpoint_under_load(&mut driver);
-    // These come last, because a small budget would start the checkpoint.
-    reads(&mut driver, blocks);
+    sequential_reads(&mut driver, blocks);
     Ok(())
 }
 
@@ -156,33 +155,13 @@ fn empty_volume(driver: &mut Driver<RealFile>) {
     print("deletion_s", driver.run([StoreOp::DeleteLayer { layer }]));
 }
 
-fn reads(driver: &mut Driver<RealFile>, blocks: u64) {
+fn sequential_reads(driver: &mut Driver<RealFile>, blocks: u64) {
     const COUNT: u64 = 2048;
     let before = driver.store.stats();
     let sequential: Vec<_> = (0..COUNT).map(|at| driver.read(blocks / 2 + at * 32, 32)).collect();
     driver.run(sequential);
     let crc_reads = driver.store.stats().crc_reads - before.crc_reads;
     print("checksum_reads_per_128_kib", crc_reads as f64 / COUNT as f64);
-
-    let full = driver.store.budget();
-    let cache_bytes = before.index_bytes / 10;
-    let index_bytes = before.memory.index + cache_bytes;
-    driver.store.set_budget(Budget { index_bytes, ..full });
-    let mut random = |count: u64| {
-        let blocks: Vec<u64> = (0..count).map(|_| driver.random.below(blocks)).collect();
-        let ops: Vec<_> = blocks.into_iter().map(|block| driver.read(block, 1)).collect();
-        let before = driver.store.stats().index_reads;
-        let seconds = driver.run(ops);
-        let page_reads = driver.store.stats().index_reads - before;
-        (count as f64 / seconds, page_reads as f64 / count as f64)
-    };
-    random(cache_bytes / CELL_BYTES);
-    let (iops, page_reads) = random(COUNT * 4);
-    print("small_cache_read_iops", iops);
-    print("small_cache_page_reads_per_read", page_reads);
-    let cached = driver.store.stats().memory.index_cache;
-    print("small_cache_share_of_index", cached as f64 / before.index_bytes as f64);
-    driver.store.set_budget(full);
 }
 
 /// Writes at a fixed rate until `is_done`, and prints the latencies under `name`.

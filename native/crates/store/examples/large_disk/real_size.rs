@@ -64,10 +64,13 @@ pub fn measure(gib: u64) {
         let mut disk = Disk { name, driver, blocks, peak_memory_bytes: 0 };
         disk.read("quarter", Load::Part(4));
         disk.read("whole", Load::Part(1));
+        let index_bytes = disk.driver.store.stats().memory.index_cache;
+        print(&format!("{name}_index_cache_mib_per_tib"), index_bytes as f64 / 1024.0 / gib as f64);
         disk.read("skewed", Load::Skewed);
         disk.write("whole", Load::Part(1));
         disk.write("skewed", Load::Skewed);
         disk.write("thousandth", Load::Part(1024));
+        assert_eq!(disk.driver.refused, 0, "the disk has room for the writes");
         let share = disk.peak_memory_bytes as f64 / memory_bytes as f64;
         print(&format!("{name}_peak_share_of_budget"), share);
     }

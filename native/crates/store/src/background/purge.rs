@@ -138,7 +138,7 @@ impl Purge {
             let mut last = segment.last;
             for entry in index.entries(segment, is_wanted) {
                 if self.is_dead(key(entry.key()), &cx.state.tables) {
-                    encode_removal(keys.pg, entry, &mut self.logged);
+                    encode_removal(keys.pg, entry.encoded(), &mut self.logged);
                     count += 1;
                 }
                 if count == limit {

@@ -3,40 +3,99 @@
 //! The directory owns the frame of each page that is cached or being read. A request that has to
 //! wait pins every frame that it needs, so it makes progress however small the cache is.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use super::key::Key;
+use super::compact::{CompactEntries, CompactRun, FoundEntry};
+use super::key::{ChunkKey, Key};
 use super::page::{Image, Run};
 
-/// Estimated memory per cached page, in bytes.
-pub const FRAME_BYTES: u64 = 4500;
+/// Estimated memory per cached page apart from its entries, in bytes.
+const FRAME_BYTES: u64 = 130;
+/// Estimated memory of a full page that is cached in its plain form, in bytes.
+pub const PLAIN_PAGE_BYTES: u64 = 4500;
+
+/// The entries of a cached page.
+pub enum Page {
+    Plain(Run),
+    Compact(CompactRun),
+}
+
+impl Page {
+    /// Returns the memory of the page and its frame, in bytes.
+    pub fn memory(&self) -> u64 {
+        match self {
+            Self::Plain(run) => FRAME_BYTES + run.memory(),
+            Self::Compact(run) => FRAME_BYTES + run.memory(),
+        }
+    }
+
+    #[inline]
+    pub fn get(&self, key: ChunkKey) -> Option<FoundEntry<'_>> {
+        match self {
+            Self::Plain(run) => run.get(key).map(FoundEntry::InPlace),
+            Self::Compact(run) => run.get(key),
+        }
+    }
+
+    /// Iterates over the entries from `first` on.
+    pub fn from(&self, first: ChunkKey) -> PageEntries<'_> {
+        match self {
+            Self::Plain(run) => PageEntries::Plain(run, run.position_from(first)..run.len()),
+            Self::Compact(run) => PageEntries::Compact(Box::new(run.from(first))),
+        }
+    }
+}
+
+/// An iterator over the entries of a [`Page`].
+pub enum PageEntries<'a> {
+    Plain(&'a Run, Range<usize>),
+    Compact(Box<CompactEntries<'a>>),
+}
+
+impl<'a> Iterator for PageEntries<'a> {
+    type Item = FoundEntry<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        match self {
+            Self::Plain(run, positions) => Some(FoundEntry::InPlace(run.at(positions.next()?))),
+            Self::Compact(entries) => entries.next(),
+        }
+    }
+}
 
 /// One cached page. It is empty while the page is being read.
 #[derive(Default)]
 pub struct Frame {
-    run: OnceLock<Run>,
+    page: OnceLock<Page>,
     /// Whether a lookup has used the page since the cache's eviction last examined it.
     is_referenced: AtomicBool,
 }
 
 impl Frame {
-    pub fn holding(run: Run) -> Self {
-        Self { run: run.into(), ..Self::default() }
+    pub fn holding(page: Page) -> Self {
+        Self { page: page.into(), ..Self::default() }
     }
 
-    pub fn fill(&self, run: Run) {
-        assert!(self.run.set(run).is_ok(), "a frame is read once");
+    pub fn fill(&self, page: Page) {
+        assert!(self.page.set(page).is_ok(), "a frame is read once");
     }
 
     /// Returns the entries without marking the page as used.
-    pub fn peek(&self) -> Option<&Run> {
-        self.run.get()
+    pub fn peek(&self) -> Option<&Page> {
+        self.page.get()
     }
 
-    pub fn get(&self) -> Option<&Run> {
+    pub fn get(&self) -> Option<&Page> {
         self.is_referenced.store(true, Ordering::Relaxed);
-        self.run.get()
+        self.page.get()
+    }
+
+    /// Returns the memory in use, in bytes. A frame counts only once its page has been read.
+    pub fn memory(&self) -> u64 {
+        self.peek().map_or(0, Page::memory)
     }
 
     /// Returns whether the page may be evicted, because it is neither pinned nor recently used. It

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use shoal_types::{PgEpoch, mutant};
 
-use super::cache::{FRAME_BYTES, Frame, PageRead, Pins};
+use super::cache::{Frame, PLAIN_PAGE_BYTES, Page, PageRead, Pins};
+use super::compact::{CompactRun, FoundEntry};
 use super::entry::{Encoded, HEAD_BYTES};
 use super::key::{ChunkKey, Key, KeyRange};
 use super::overlay::{Overlay, apply_changes};
@@ -17,8 +18,6 @@ use crate::ordered_map::OrderedMap;
 
 /// Estimated memory per page in the directory, in bytes.
 const SLOT_BYTES: u64 = 170;
-/// The most cached pages that one call of `evict` examines, which takes about 0.1 ms.
-const EVICTION_STEPS: usize = 256;
 /// The number of pages that a scan reads at once.
 const READ_AHEAD_PAGES: usize = 8;
 /// The most pages that a scan passes over in its search for those to read ahead.
@@ -44,6 +43,14 @@ pub(super) struct PgIndex {
 }
 
 impl PgIndex {
+    /// Returns the entry of a key that is newer than its page. An empty one records a removal.
+    #[inline]
+    fn changed(&self, key: ChunkKey) -> Option<Encoded<'_>> {
+        let changed = self.overlay.get(key);
+        mutant!(OverlaySkipped => let changed = changed.filter(|entry| !entry.is_empty()));
+        changed
+    }
+
     fn page_of(&self, key: ChunkKey) -> Option<&Slot> {
         self.pages_in(key, key).next()
     }
@@ -66,8 +73,10 @@ pub struct Index {
     pub(super) cached: BTreeSet<Key>,
     /// The page that the eviction examined last.
     hand: Option<Key>,
-    /// The limit of the directory, the overlays and the cache together, in bytes.
-    budget_bytes: u64,
+    /// The memory of the frames, in bytes.
+    pub(super) cache_bytes: u64,
+    /// An index with more pages than this caches them in their compact form.
+    plain_pages_max: u64,
     /// The pages whose image is corrupt, until a checkpoint has replaced them.
     pub(super) rewrites: BTreeMap<Key, Pins>,
     /// The reads that the store has not taken yet.
@@ -79,16 +88,14 @@ pub struct Index {
 /// The methods that look up and change entries of the index.
 impl Index {
     /// Returns a chunk's entry, or `None` if it has none.
-    pub fn get(&self, key: Key) -> Result<Option<Encoded<'_>>, NotCached> {
+    pub fn get(&self, key: Key) -> Result<Option<FoundEntry<'_>>, NotCached> {
         let Some(pg) = self.pgs.get(&key.pg) else { return Ok(None) };
-        let changed = pg.overlay.get(key.chunk);
-        mutant!(OverlaySkipped => let changed = changed.filter(|entry| !entry.is_empty()));
-        if let Some(entry) = changed {
-            return Ok((!entry.is_empty()).then_some(entry));
+        if let Some(entry) = pg.changed(key.chunk) {
+            return Ok((!entry.is_empty()).then_some(FoundEntry::InPlace(entry)));
         }
         let Some(slot) = pg.page_of(key.chunk) else { return Ok(None) };
-        let run = slot.frame.as_ref().and_then(|frame| frame.get());
-        Ok(run.ok_or(NotCached)?.get(key.chunk))
+        let page = slot.frame.as_ref().and_then(|frame| frame.get());
+        Ok(page.ok_or(NotCached)?.get(key.chunk))
     }
 
     /// Returns whether all pages of the range are in memory.
@@ -105,17 +112,17 @@ impl Index {
         &self,
         keys: KeyRange,
         is_wanted: impl Fn(&PageSummary) -> bool,
-    ) -> impl Iterator<Item = Encoded<'_>> {
+    ) -> impl Iterator<Item = FoundEntry<'_>> {
         let KeyRange { first, last, .. } = keys;
         let pg = self.pgs.get(&keys.pg);
         let pages = pg.into_iter().flat_map(move |pg| pg.pages_in(first, last));
         let stored = pages.filter(move |slot| is_wanted(&slot.summary)).flat_map(move |slot| {
-            let run = slot.frame.as_ref().and_then(|frame| frame.get());
-            run.expect("the page was loaded").from(first)
+            let page = slot.frame.as_ref().and_then(|frame| frame.get());
+            page.expect("the page was loaded").from(first)
         });
         let changed = pg.into_iter().flat_map(move |pg| pg.overlay.from(first));
-        let is_within = move |entry: &Encoded<'_>| entry.key() <= last;
-        apply_changes(stored.take_while(is_within), changed.take_while(is_within))
+        let stored = stored.take_while(move |entry| entry.key() <= last);
+        apply_changes(stored, changed.take_while(move |entry| entry.key() <= last))
     }
 
     /// Inserts or replaces an entry, or removes it if it is empty. The sizes of the entries change by
@@ -179,11 +186,9 @@ impl Index {
 
 /// The methods that manage the cache of index pages.
 impl Index {
-    /// Returns whether every page is in memory and stays there, so that nothing needs loading.
+    /// Returns whether every page is in memory, so that nothing needs loading.
     pub fn is_all_cached(&self) -> bool {
-        self.cached.len() as u64 == self.page_count
-            && self.unread == 0
-            && self.page_count <= self.frames_max()
+        self.cached.len() as u64 == self.page_count && self.unread == 0
     }
 
     /// Pins the pages of a range that `is_wanted` accepts, and requests those that are missing.
@@ -216,7 +221,7 @@ impl Index {
         is_wanted: impl Fn(&PageSummary) -> bool,
         pins: &mut Pins,
     ) {
-        if self.pgs.get(&key.pg).is_some_and(|pg| pg.overlay.get(key.chunk).is_none()) {
+        if self.pgs.get(&key.pg).is_some_and(|pg| pg.changed(key.chunk).is_none()) {
             self.load(KeyRange::of_key(key), is_wanted, pins);
         }
     }
@@ -258,34 +263,37 @@ impl Index {
     /// Puts the entries of a page that was read in the cache.
     pub fn complete_read(&mut self, read: PageRead, run: Run) {
         self.unread = self.unread.checked_sub(1).expect("the page was requested");
-        read.frame.fill(run);
+        read.frame.fill(self.page_to_cache(run));
+        self.cache_bytes += read.frame.memory();
     }
 
-    pub fn set_budget(&mut self, bytes: u64) {
-        self.budget_bytes = bytes;
+    /// Converts the entries of a page to the form in which the cache keeps them.
+    pub(super) fn page_to_cache(&self, run: Run) -> Page {
+        if self.pages_expected() <= self.plain_pages_max {
+            Page::Plain(run)
+        } else {
+            Page::Compact(CompactRun::of(&run))
+        }
     }
 
-    /// Returns the capacity of the cache in pages. It gets what the directory and the overlays
-    /// leave of the budget, but at least a quarter.
-    fn frames_max(&self) -> u64 {
-        let rest = self.budget_bytes.saturating_sub(self.fixed_bytes());
-        rest.max(self.budget_bytes / 4) / FRAME_BYTES
+    pub fn set_plain_pages_max(&mut self, pages: u64) {
+        self.plain_pages_max = pages;
     }
 
-    /// Evicts some pages if the cache exceeds its capacity, by the clock algorithm.
-    pub fn evict(&mut self) {
-        for _ in 0..EVICTION_STEPS.min(2 * self.cached.len()) {
-            if self.cached.len() as u64 <= self.frames_max() {
-                return;
-            }
-            let ahead = self.hand.and_then(|hand| self.cached.range(hand.next()..).next());
-            let page = *ahead.or(self.cached.first()).expect("the cache is not empty");
-            self.hand = Some(page);
-            let slot = self.pgs.get_mut(&page.pg).and_then(|pg| pg.pages.get_mut(&page.chunk));
-            let frame = &mut slot.expect("a cached page is in the directory").frame;
-            if frame.take_if(|frame| frame.is_evictable()).is_some() {
-                self.cached.remove(&page);
-            }
+    /// Advances the clock's hand to the next cached page, and evicts that unless it is pinned, or a
+    /// lookup has used it since the hand last passed.
+    ///
+    /// # Panics
+    /// If the cache is empty.
+    pub fn advance_hand(&mut self) {
+        let ahead = self.hand.and_then(|hand| self.cached.range(hand.next()..).next());
+        let page = *ahead.or(self.cached.first()).expect("the cache is not empty");
+        self.hand = Some(page);
+        let slot = self.pgs.get_mut(&page.pg).and_then(|pg| pg.pages.get_mut(&page.chunk));
+        let frame = &mut slot.expect("a cached page is in the directory").frame;
+        if let Some(frame) = frame.take_if(|frame| frame.is_evictable()) {
+            self.cached.remove(&page);
+            self.cache_bytes = self.cache_bytes.strict_sub(frame.memory());
         }
     }
 }
@@ -371,7 +379,17 @@ impl Index {
     }
 
     pub fn cache_bytes(&self) -> u64 {
-        self.cached.len() as u64 * FRAME_BYTES
+        self.cache_bytes
+    }
+
+    pub fn cached_pages(&self) -> u64 {
+        self.cached.len() as u64
+    }
+
+    /// Returns the memory that a cache of all pages would take, judging by the cached ones, in bytes.
+    pub fn full_cache_bytes(&self) -> u64 {
+        let pages = (self.cached.len() - self.unread) as u64;
+        self.page_count * self.cache_bytes.checked_div(pages).unwrap_or(PLAIN_PAGE_BYTES)
     }
 }
 
@@ -382,15 +400,20 @@ impl Index {
         let mut all = BTreeMap::new();
         for (&pg, of_pg) in self.pgs.iter() {
             let run = |slot: &Slot| {
-                let cached = slot.frame.as_ref().and_then(|frame| frame.peek()).cloned();
-                cached.unwrap_or_else(|| read(pg, slot.image))
+                let Some(page) = slot.frame.as_ref().and_then(|frame| frame.peek()) else {
+                    return read(pg, slot.image);
+                };
+                let entries: Vec<_> = page.from(ChunkKey::MIN).collect();
+                entries.iter().map(FoundEntry::encoded).collect()
             };
-            let runs: Vec<_> = of_pg.pages.values().map(run).collect();
+            let runs: Vec<Run> = of_pg.pages.values().map(run).collect();
             let entries = apply_changes(
-                runs.iter().flat_map(|run| run.iter()),
+                runs.iter().flat_map(|run| run.iter()).map(FoundEntry::InPlace),
                 of_pg.overlay.from(ChunkKey::MIN),
             );
-            all.extend(entries.map(|entry| (Key { pg, chunk: entry.key() }, entry.decode())));
+            all.extend(
+                entries.map(|entry| (Key { pg, chunk: entry.key() }, entry.encoded().decode())),
+            );
         }
         all
     }

@@ -454,6 +454,11 @@ impl<'a> Encoded<'a> {
         offsets.map(move |at| stamp_encoded(self.0, at))
     }
 
+    /// Returns the size of the pieces in units of [`PIECE_BYTES`], and the number of groups.
+    pub(super) fn counts(self) -> (usize, usize) {
+        (self.0[PIECES_AT].into(), self.0[GROUPS_AT].into())
+    }
+
     fn pieces_end(self) -> usize {
         HEAD_BYTES + usize::from(self.0[PIECES_AT]) * PIECE_BYTES
     }
@@ -486,7 +491,7 @@ fn find_place(pieces: &[u8], bit: usize) -> Place {
 }
 
 #[inline(always)]
-fn le(bytes: &[u8], at: usize, len: usize) -> u64 {
+pub(super) fn le(bytes: &[u8], at: usize, len: usize) -> u64 {
     let mut wide = [0u8; 8];
     wide[..len].copy_from_slice(&bytes[at..at + len]);
     u64::from_le_bytes(wide)

@@ -31,6 +31,7 @@ impl ChunkKey {
     }
 
     /// Returns an integer with the same order, which can be compared without branches.
+    #[inline]
     pub(super) fn number(self) -> u128 {
         u128::from(self.tree) << 64 | u128::from(self.chunk) << 32 | u128::from(self.layer)
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use shoal_types::mutant;
 
 use super::cache::{Frame, Pins};
+use super::compact::FoundEntry;
 use super::directory::{Index, PgIndex, Slot};
 use super::entry::Encoded;
 use super::key::{ChunkKey, Key, KeyRange};
@@ -76,6 +77,7 @@ impl Index {
             }
             let pg = &self.pgs[&first.pg];
             let entries = pg.merged(&replaced, changes);
+            let entries: Vec<Encoded<'_>> = entries.iter().map(FoundEntry::encoded).collect();
             let size: usize = entries.iter().map(|entry| entry.bytes().len()).sum();
             let behind = replaced.last().and_then(|last| pg.pages.range(last.next()?..).next());
             match behind {
@@ -116,6 +118,8 @@ impl Index {
     pub fn install(&mut self, merge: Merge, images: &[Image], pins: &mut Pins) -> Vec<u64> {
         assert_eq!(merge.pages.len(), images.len(), "each page has an image");
         let KeyRange { pg, first, last } = merge.changes;
+        let summarize = |run: Run| (PageSummary::of(&run), self.page_to_cache(run));
+        let pages: Vec<_> = merge.pages.into_iter().map(summarize).collect();
         let of_pg = self.pgs.get_mut(&pg).expect("the PG had a change");
         self.overlay_bytes -= of_pg.overlay.memory();
         let merged_until = last;
@@ -124,13 +128,16 @@ impl Index {
         self.overlay_bytes += of_pg.overlay.memory();
         let mut retired = Vec::with_capacity(merge.replaced.len());
         for chunk in merge.replaced {
-            retired.push(of_pg.pages.remove(&chunk).expect("the page was planned").image.cell);
+            let slot = of_pg.pages.remove(&chunk).expect("the page was planned");
+            retired.push(slot.image.cell);
+            let frame = slot.frame.expect("the plan has read the page");
+            self.cache_bytes = self.cache_bytes.strict_sub(frame.memory());
             self.cached.remove(&Key { pg, chunk });
             self.rewrites.remove(&Key { pg, chunk });
         }
-        for (run, &image) in merge.pages.into_iter().zip(images) {
-            let summary = PageSummary::of(&run);
-            let frame = Arc::new(Frame::holding(run));
+        for ((summary, page), &image) in pages.into_iter().zip(images) {
+            let frame = Arc::new(Frame::holding(page));
+            self.cache_bytes += frame.memory();
             pins.add(&frame);
             self.cached.insert(Key { pg, chunk: summary.last });
             of_pg.pages.insert(summary.last, Slot { summary, image, frame: Some(frame) });
@@ -170,9 +177,10 @@ impl PgIndex {
         (chosen, limit)
     }
 
-    fn merged(&self, pages: &[ChunkKey], changes: KeyRange) -> Vec<Encoded<'_>> {
-        let run = |last| self.pages[last].frame.as_ref().and_then(|frame| frame.peek());
-        let stored = pages.iter().flat_map(|last| run(last).expect("the page is cached").iter());
+    fn merged(&self, pages: &[ChunkKey], changes: KeyRange) -> Vec<FoundEntry<'_>> {
+        let page = |last| self.pages[last].frame.as_ref().and_then(|frame| frame.peek());
+        let pages = pages.iter().map(|last| page(last).expect("the page is cached"));
+        let stored = pages.flat_map(|page| page.from(ChunkKey::MIN));
         let changed = self.overlay.from(changes.first);
         apply_changes(stored, changed.take_while(|entry| entry.key() <= changes.last)).collect()
     }

@@ -5,6 +5,7 @@
 //! Folds and purges put their changes in an overlay, and a checkpoint merges it into new pages.
 
 mod cache;
+mod compact;
 mod directory;
 pub mod entry;
 mod key;
@@ -13,7 +14,8 @@ mod overlay;
 pub mod packed;
 pub mod page;
 
-pub use cache::{PageRead, Pins};
+pub use cache::{PLAIN_PAGE_BYTES, PageRead, Pins};
+pub use compact::FoundEntry;
 pub use directory::{Index, NotCached};
 pub use entry::{Encoded, Entry, Group, IndexedBlock, Place, Stamp, Usage};
 pub use key::{ChunkKey, Key, KeyRange};

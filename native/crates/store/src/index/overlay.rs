@@ -2,8 +2,10 @@
 //!
 //! There may be millions, so they are packed into sorted runs instead of being allocated one by one.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
+use super::compact::FoundEntry;
 use super::entry::Encoded;
 use super::key::ChunkKey;
 use super::page::Run;
@@ -96,17 +98,22 @@ impl Overlay {
 /// Merges two ascending sequences. An entry of `newer` replaces the one of `older` with its key,
 /// and removals are left out.
 pub fn apply_changes<'a>(
-    older: impl Iterator<Item = Encoded<'a>>,
+    older: impl Iterator<Item = FoundEntry<'a>>,
     newer: impl Iterator<Item = Encoded<'a>>,
-) -> impl Iterator<Item = Encoded<'a>> {
+) -> impl Iterator<Item = FoundEntry<'a>> {
     let mut older = older.peekable();
     let mut newer = newer.peekable();
-    let next = move || {
-        let Some(key) = newer.peek().map(|entry| entry.key()) else { return older.next() };
-        older.next_if(|entry| entry.key() < key).or_else(|| {
-            older.next_if(|entry| entry.key() == key);
-            newer.next()
-        })
-    };
-    std::iter::from_fn(next).filter(|entry| !entry.is_empty())
+    std::iter::from_fn(move || {
+        loop {
+            let Some(key) = newer.peek().map(|entry| entry.key()) else { return older.next() };
+            match older.peek().map(|entry| entry.key().cmp(&key)) {
+                Some(Ordering::Less) => return older.next(),
+                Some(Ordering::Equal) => _ = older.next(),
+                Some(Ordering::Greater) | None => {}
+            }
+            if let Some(change) = newer.next().filter(|entry| !entry.is_empty()) {
+                return Some(FoundEntry::InPlace(change));
+            }
+        }
+    })
 }

@@ -1,7 +1,7 @@
 //! A sorted run of encoded entries, and its on-disk form as an index page
 //! (docs/internals/formats/store.md, "Index page").
 //!
-//! The cache holds one run for each page, and the overlay uses runs as its leaves.
+//! The cache of a small index holds one run for each page, and the overlay uses runs as its leaves.
 
 use bytes::BufMut;
 use shoal_types::{PgEpoch, Version};
@@ -72,6 +72,12 @@ impl Run {
         self.starts.get(position).map_or(self.bytes.len(), |start| usize::from(*start))
     }
 
+    /// Returns the position of the first entry at or after `key`.
+    pub fn position_from(&self, key: ChunkKey) -> usize {
+        let (Ok(position) | Err(position)) = self.search(key);
+        position
+    }
+
     fn search(&self, key: ChunkKey) -> Result<usize, usize> {
         let wanted = key.number();
         self.starts.binary_search_by(|start| {
@@ -85,8 +91,7 @@ impl Run {
 
     /// Iterates over the entries from `first` on.
     pub fn from(&self, first: ChunkKey) -> impl Iterator<Item = Encoded<'_>> {
-        let (Ok(start) | Err(start)) = self.search(first);
-        (start..self.len()).map(|position| self.at(position))
+        (self.position_from(first)..self.len()).map(|position| self.at(position))
     }
 
     pub fn iter(&self) -> impl Iterator<Item = Encoded<'_>> + Clone {

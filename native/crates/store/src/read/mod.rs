@@ -28,7 +28,7 @@ use shoal_types::message::BlockState;
 use shoal_types::{BLOCK_BYTES, BlockBytes, LayerId, PgId, StoreError, StoreOp, StoreReply};
 
 use crate::context::{Context, IoUse};
-use crate::index::{Image, IndexedBlock, NotCached, PackedPiece, Pins, Place, Stamp};
+use crate::index::{FoundEntry, Image, IndexedBlock, NotCached, PackedPiece, Pins, Place, Stamp};
 use crate::read::failed_cells::FailedCells;
 use crate::read::list::List;
 use crate::read::repair::{CorruptBlock, Replacement};
@@ -312,6 +312,7 @@ impl Reader {
         };
         if cx.state.look_up_run(first, blocks, add).is_err() {
             let pins = cx.state.pin_run(first, blocks);
+            cx.counters.index_misses += 1;
             return self.loading.push(Loading { pins, next_op, lookup: Lookup::Read(request) });
         }
         if request.restarts > 0 {
@@ -351,6 +352,7 @@ impl Reader {
                 pages.push(page);
             }
         }
+        cx.reads.count(!pages.is_empty());
         if read.request.mode == ReadMode::Checksums {
             read.parts.clear();
         } else {
@@ -425,7 +427,7 @@ impl Reader {
                 read.bad.get_or_insert(read.request.block + i as u64);
                 continue;
             };
-            cx.state.crcs.fill(*cell, image, read.request.blocks >= DIRECT_BLOCKS_MIN);
+            cx.state.cache_checksums(*cell, image, read.request.blocks >= DIRECT_BLOCKS_MIN);
             *crc = Some(cx.state.crcs.get_with(*cell, image));
         }
     }
@@ -522,7 +524,7 @@ impl State {
             }
             let (stamp, fetch) = match chunk.and_then(|chunk| chunk.get(at.bit())) {
                 Some(block) => locate_dirty(block),
-                None => locate_indexed(entry?.map(|entry| entry.find(at.bit())), crcs),
+                None => locate_indexed(found_in(&entry, at.bit())?, crcs),
             };
             found(stamp, fetch);
         }
@@ -575,6 +577,15 @@ impl Read {
             part.data.as_ref().map(|data| &data[from..from + BLOCK_BYTES])
         })
     }
+}
+
+/// Looks up a block in the result of [`Index::get`](crate::index::Index::get).
+fn found_in(
+    entry: &Result<Option<FoundEntry<'_>>, NotCached>,
+    bit: usize,
+) -> Result<Option<IndexedBlock>, NotCached> {
+    let entry = entry.as_ref().map_err(|_| NotCached)?;
+    Ok(entry.as_ref().map(|entry| entry.encoded().find(bit)))
 }
 
 /// Returns the stamp of a dirty block and where its content is.

@@ -78,13 +78,13 @@ impl Context {
     /// Keeps the page of checksums that a direct read has fetched (see
     /// [`Store::cache_checksums`](crate::Store::cache_checksums)).
     pub fn cache_checksums(&mut self, read: &CellRead, page: &[u8]) {
-        let crcs = &mut self.state.crcs;
+        let current = self.state.crcs.page(CrcTable::page_number(read.cell));
         // A checkpoint may have replaced the page, and dropped the newer checksums from the overlay.
-        if read.page.is_some() && crcs.page(CrcTable::page_number(read.cell)) == read.page {
+        if read.page.is_some() && current == read.page {
             let is_sequential = read.crcs.len() as u64 >= DIRECT_BLOCKS_MIN;
-            (read.cell..)
-                .take(read.crcs.len())
-                .for_each(|cell| crcs.fill(cell, page, is_sequential));
+            for cell in (read.cell..).take(read.crcs.len()) {
+                self.state.cache_checksums(cell, page, is_sequential);
+            }
         }
     }
 
@@ -130,14 +130,15 @@ impl Context {
         match first {
             _ if !is_plain => None,
             None => Some(ReadPlan::InMemory(states)),
+            Some(_) if !states.is_empty() => None,
             Some(cell) => {
                 let page = if crcs.contains(&None) {
                     Some(self.checksum_page(cell, count)?)
                 } else {
                     None
                 };
-                let read = CellRead { cell, layer, block, crcs, page, seal: self.seal };
-                states.is_empty().then_some(ReadPlan::OnDisk(read))
+                self.reads.count(page.is_some());
+                Some(ReadPlan::OnDisk(CellRead { cell, layer, block, crcs, page, seal: self.seal }))
             }
         }
     }

@@ -6,7 +6,7 @@
 use shoal_types::{LayerId, LayerSet, PgId, Presence, StoreError, StoreReply, VolumeId, invariant};
 
 use crate::context::Context;
-use crate::index::{Encoded, Key, KeyRange, Pins, Place};
+use crate::index::{FoundEntry, Key, KeyRange, Pins, Place};
 use crate::read::{Loading, Lookup, Reader};
 use crate::state::dirty::{Content, DirtyBlock, DirtyChunk};
 use crate::state::{BlockAt, CHUNK, State};
@@ -27,7 +27,7 @@ pub(crate) struct Resolve {
 struct Candidate<'a> {
     layer: LayerId,
     dirty: Option<&'a DirtyChunk>,
-    entry: Option<Encoded<'a>>,
+    entry: Option<FoundEntry<'a>>,
 }
 
 impl Reader {
@@ -44,6 +44,7 @@ impl Reader {
         if !cx.state.index.is_cached(keys) {
             let mut pins = Pins::default();
             cx.state.index.load(keys, |_| true, &mut pins);
+            cx.counters.index_misses += 1;
             return self.loading.push(Loading { pins, next_op, lookup: Lookup::Resolve(resolve) });
         }
         let found = match blocks {
@@ -127,7 +128,7 @@ impl State {
             .range(keys)
             .filter_map(|(key, chunk)| Some((key.chunk.layer, presence_of_dirty(chunk.get(bit)?))));
         let indexed = self.index.entries(keys, |_| true).filter_map(|entry| {
-            let presence = presence_of(entry.place(bit));
+            let presence = presence_of(entry.encoded().place(bit));
             let is_current =
                 || self.dirty.get(Key { pg: keys.pg, chunk: entry.key() }, bit).is_none();
             (presence != Presence::Absent && is_current()).then(|| (entry.key().layer, presence))
@@ -178,7 +179,7 @@ impl Candidate<'_> {
         if let Some(block) = self.dirty.and_then(|chunk| chunk.get(bit)) {
             return presence_of_dirty(block);
         }
-        presence_of(self.entry.map_or(Place::Absent, |entry| entry.place(bit)))
+        presence_of(self.entry.as_ref().map_or(Place::Absent, |entry| entry.encoded().place(bit)))
     }
 }
 

@@ -131,6 +131,7 @@ async fn load_store(disk: &Disk, params: &Params, cut_logs: CutLogs) -> Outcome 
         state,
         codec: Default::default(),
         counters: Default::default(),
+        reads: Default::default(),
         out: Outbox::new(disk.next_id()),
     };
     let store = Store::new(cx, logs, root, backup);

@@ -68,7 +68,8 @@ impl State {
         let Some(segment) = self.index.next_segment(keys, |_| true, &mut census.pins) else {
             return false;
         };
-        for encoded in self.index.entries(segment, |_| true) {
+        for found in self.index.entries(segment, |_| true) {
+            let encoded = found.encoded();
             let entry = encoded.decode();
             census.see(&entry);
             census.count(encoded.key().layer, entry.usage(), encoded.bytes().len() as i64);

@@ -1,13 +1,14 @@
 //! The checksums of data cells, addressed by cell number.
 //!
 //! On disk they form pages of 1,024 checksums. In memory the table owns an overlay of checksums
-//! that are newer than their pages, and a bounded read cache in units of one slot (32 cells, 128
-//! bytes).
+//! that are newer than their pages, and a read cache.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use crate::index::Image;
 use crate::ondisk::layout::{CRC_PAGE_CELLS, SLOT_CELLS};
+use crate::state::crc_cache::CrcCache;
 use crate::state::crc_overlay::CrcOverlay;
 
 const SLOT: usize = SLOT_CELLS as usize;
@@ -15,6 +16,8 @@ const SLOT: usize = SLOT_CELLS as usize;
 pub const UNKNOWN: u32 = 0;
 
 const GROUP_PAGES: usize = 128;
+/// The number of recent cache misses that are remembered, to recognize sequential readers.
+const RECENT_MISSES: usize = 32;
 
 /// The images of consecutive pages. A page that was never written has cell 0.
 struct PageGroup {
@@ -28,6 +31,7 @@ impl PageGroup {
     }
 }
 
+#[derive(Default)]
 pub struct CrcTable {
     overlay: CrcOverlay,
     /// Overlay entries that were merged into a page image that is being written.
@@ -36,19 +40,12 @@ pub struct CrcTable {
     pages: BTreeMap<u64, Box<PageGroup>>,
     /// The cache of checksums. Every `set` updates it, so that storing a page never has to
     /// invalidate it.
-    cache: Cache,
+    cache: CrcCache,
+    /// The slots after some that were missed recently, by page number modulo `RECENT_MISSES`.
+    expected_misses: [u64; RECENT_MISSES],
 }
 
 impl CrcTable {
-    pub fn new(cache_bytes: u64) -> Self {
-        Self {
-            overlay: CrcOverlay::default(),
-            merged: CrcOverlay::default(),
-            pages: BTreeMap::new(),
-            cache: Cache::new(cache_bytes),
-        }
-    }
-
     pub fn page_number(cell: u64) -> u64 {
         cell / CRC_PAGE_CELLS
     }
@@ -85,17 +82,24 @@ impl CrcTable {
         self.overlay.set_all(crcs.inspect(|(cell, crc)| self.cache.update(*cell, *crc)));
     }
 
-    /// Caches the slot of `cell`, from the verified current image of its page. If the read is
-    /// sequential, or the preceding slot is cached, it caches the rest of the page too.
-    pub fn fill(&mut self, cell: u64, image: &[u8], is_sequential: bool) {
-        let slot = cell / SLOT_CELLS;
-        if self.cache.get(slot).is_some() {
-            return;
+    pub fn is_cached(&self, slot: u64) -> bool {
+        self.cache.peek(slot).is_some()
+    }
+
+    /// Records that a slot was not cached. Returns whether the preceding one was missed shortly before.
+    pub fn record_miss(&mut self, slot: u64) -> bool {
+        let page = Self::page_number(slot * SLOT_CELLS);
+        let expected = &mut self.expected_misses[page as usize % RECENT_MISSES];
+        std::mem::replace(expected, slot + 1) == slot
+    }
+
+    /// Caches some slots of one page, from its verified current image.
+    pub fn fill(&mut self, slots: Range<u64>, image: &[u8]) {
+        for slot in slots {
+            if !self.is_cached(slot) {
+                self.fill_slot(slot, image);
+            }
         }
-        let continues = slot.checked_sub(1).is_some_and(|slot| self.cache.get(slot).is_some());
-        let page_end = Self::cells_of(Self::page_number(cell)).end / SLOT_CELLS;
-        let end = if is_sequential || continues { page_end } else { slot + 1 };
-        (slot..end).for_each(|slot| self.fill_slot(slot, image));
     }
 
     fn fill_slot(&mut self, slot: u64, image: &[u8]) {
@@ -105,7 +109,7 @@ impl CrcTable {
         for (cell, crc) in self.merged.range(cells.clone()).chain(self.overlay.range(cells)) {
             unit[(cell % SLOT_CELLS) as usize] = crc;
         }
-        self.cache.put(slot, unit);
+        self.cache.insert(slot, unit);
     }
 
     pub fn page(&self, number: u64) -> Option<Image> {
@@ -142,7 +146,7 @@ impl CrcTable {
     /// Reconstructs a page image from the cache; uncached checksums are `UNKNOWN`.
     fn cached(&self, number: u64) -> Vec<u8> {
         let slots = Self::cells_of(number).step_by(SLOT).map(|cell| cell / SLOT_CELLS);
-        let unit = |slot| self.cache.get(slot).copied().unwrap_or([UNKNOWN; SLOT]);
+        let unit = |slot| self.cache.peek(slot).copied().unwrap_or([UNKNOWN; SLOT]);
         slots.flat_map(unit).flat_map(u32::to_le_bytes).collect()
     }
 
@@ -158,7 +162,7 @@ impl CrcTable {
         old.map(|old| old.cell)
     }
 
-    fn cells_of(number: u64) -> std::ops::Range<u64> {
+    fn cells_of(number: u64) -> Range<u64> {
         number * CRC_PAGE_CELLS..(number + 1) * CRC_PAGE_CELLS
     }
 
@@ -171,71 +175,19 @@ impl CrcTable {
         self.overlay.bytes() + self.merged.bytes()
     }
 
-    pub fn set_cache_bytes(&mut self, bytes: u64) {
-        if units_in(bytes) != self.cache.slots.len() {
-            self.cache = Cache::new(bytes);
-        }
+    /// Empties the cache, and prepares it for a store with this memory budget.
+    pub fn reset_cache(&mut self, memory_bytes: u64) {
+        self.cache = CrcCache::new(memory_bytes);
     }
 
-    pub fn cache_bytes(&self) -> u64 {
-        self.cache.bytes()
-    }
-}
-
-/// A direct-mapped cache of block checksums, in units of one slot (32 cells). Each slot has one
-/// place, so adjacent slots never displace each other, and no operation takes long. The kernel
-/// provides its memory when a place is first used.
-struct Cache {
-    /// For each place in the cache, the number of the slot whose checksums it holds, plus one; 0 if
-    /// the place is empty.
-    slots: Vec<u64>,
-    /// The cached checksums, with `SLOT` of them for each place in the cache.
-    crcs: Vec<u32>,
-    used: u64,
-}
-
-/// Memory per cached slot, in bytes.
-const UNIT_BYTES: u64 = SLOT_CELLS * 4 + 8;
-
-impl Cache {
-    fn new(bytes: u64) -> Self {
-        let units = units_in(bytes);
-        Self { slots: vec![0; units], crcs: vec![UNKNOWN; units * SLOT], used: 0 }
+    pub fn cached_slots(&self) -> u64 {
+        self.cache.len() as u64
     }
 
-    fn place(&self, slot: u64) -> usize {
-        slot as usize % self.slots.len()
+    /// Advances the eviction by one cached slot (see [`CrcCache::advance_hand`]).
+    pub fn advance_hand(&mut self) {
+        self.cache.advance_hand();
     }
-
-    fn get(&self, slot: u64) -> Option<&[u32; SLOT]> {
-        let place = self.place(slot);
-        (self.slots[place] == slot + 1).then(|| &self.crcs.as_chunks().0[place])
-    }
-
-    fn put(&mut self, slot: u64, crcs: [u32; SLOT]) {
-        let place = self.place(slot);
-        self.used += u64::from(self.slots[place] == 0);
-        self.slots[place] = slot + 1;
-        self.crcs.as_chunks_mut().0[place] = crcs;
-    }
-
-    /// Updates one checksum if its slot is cached.
-    #[inline]
-    fn update(&mut self, cell: u64, crc: u32) {
-        let place = self.place(cell / SLOT_CELLS);
-        if self.slots[place] == cell / SLOT_CELLS + 1 {
-            self.crcs[place * SLOT + (cell % SLOT_CELLS) as usize] = crc;
-        }
-    }
-
-    fn bytes(&self) -> u64 {
-        self.used * UNIT_BYTES
-    }
-}
-
-/// Returns the number of places in a cache of this size. They hold at least one page.
-fn units_in(bytes: u64) -> usize {
-    (bytes / UNIT_BYTES).max(CRC_PAGE_CELLS / SLOT_CELLS) as usize
 }
 
 #[cfg(test)]
@@ -255,7 +207,10 @@ mod tests {
         fn check(&self, table: &mut CrcTable, cell: u64) {
             let number = CrcTable::page_number(cell);
             if table.get(cell).is_none() {
-                table.fill(cell, &self.pages[&number], false);
+                if table.cached_slots() > 32 {
+                    (0..10).for_each(|_| table.advance_hand());
+                }
+                table.fill(cell / SLOT_CELLS..cell / SLOT_CELLS + 1, &self.pages[&number]);
             }
             assert_eq!(table.get(cell), Some(self.newest.get(&cell).copied().unwrap_or(UNKNOWN)));
         }
@@ -284,7 +239,7 @@ mod tests {
     #[test]
     fn always_returns_the_newest_checksum() {
         let mut rng = SeededRng::new(1);
-        let mut table = CrcTable::new(0);
+        let mut table = CrcTable::default();
         let mut disk = Disk { pages: BTreeMap::new(), newest: BTreeMap::new() };
         for _ in 0..300 {
             (0..rng.below(50)).for_each(|_| disk.write(&mut table, &mut rng));

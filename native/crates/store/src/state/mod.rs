@@ -2,7 +2,9 @@
 //!
 //! Recovery builds it, and commits and background jobs modify it. It performs no I/O.
 
+mod cache_budget;
 mod census;
+mod crc_cache;
 mod crc_overlay;
 pub mod crc_table;
 pub mod dirty;
@@ -21,6 +23,7 @@ use crate::ondisk::layout::Layout;
 use crate::params::Budget;
 use crate::records::meta_record::EntryChange;
 use crate::space::{Reservations, Space, runs_of};
+use crate::state::cache_budget::CacheBudget;
 use crate::state::census::Census;
 use crate::state::crc_table::CrcTable;
 use crate::state::dirty::{Content, Dirty, DirtyBlock, DirtyChunk};
@@ -48,6 +51,7 @@ pub struct State {
     /// stamp.
     pub lost_blocks: HashSet<BlockAt>,
     census: Option<Census>,
+    cache_budget: CacheBudget,
 }
 
 /// The newest state of a block, and where it was found.
@@ -101,12 +105,10 @@ impl BlockAt {
 impl State {
     /// Creates the state of an empty store with this layout.
     pub fn new(layout: &Layout, budget: Budget) -> Self {
-        let mut index = Index::default();
-        index.set_budget(budget.index_bytes);
-        Self {
+        let mut state = Self {
             tables: Tables::default(),
-            index,
-            crcs: CrcTable::new(budget.crc_cache_bytes),
+            index: Index::default(),
+            crcs: CrcTable::default(),
             space: Space::new(layout.cells, layout.pages),
             dirty: Dirty::default(),
             layer_blocks: BTreeMap::new(),
@@ -115,7 +117,10 @@ impl State {
             backlog: PackBacklog::default(),
             lost_blocks: HashSet::new(),
             census: None,
-        }
+            cache_budget: CacheBudget::default(),
+        };
+        state.set_memory_budget(budget.memory_bytes);
+        state
     }
 
     /// Returns whether a census of the cells is running.
@@ -136,7 +141,7 @@ impl State {
             return Newest::Dirty(block);
         }
         match self.index.get(at.key()) {
-            Ok(Some(entry)) => Newest::Indexed(entry.find(at.bit())),
+            Ok(Some(entry)) => Newest::Indexed(entry.encoded().find(at.bit())),
             Ok(None) => Newest::Nothing,
             Err(NotCached) => Newest::NotCached,
         }
@@ -194,7 +199,7 @@ impl State {
 
     fn present_mask(&self, key: Key) -> u32 {
         let Ok(entry) = self.index.get(key) else { unreachable!("the op has loaded its pages") };
-        let mut mask = entry.map_or(0, |entry| entry.present_mask());
+        let mut mask = entry.map_or(0, |entry| entry.encoded().present_mask());
         for (bit, block) in self.dirty.chunk(key).into_iter().flat_map(DirtyChunk::iter) {
             if block.content == Content::Absent {
                 mask &= !(1 << bit);
@@ -212,7 +217,7 @@ impl State {
 
     /// Returns the mask of the chunk's blocks for which the index has a cell.
     pub fn cell_mask(&self, key: Key) -> Result<u32, NotCached> {
-        Ok(self.index.get(key)?.map_or(0, |entry| entry.cell_mask()))
+        Ok(self.index.get(key)?.map_or(0, |entry| entry.encoded().cell_mask()))
     }
 
     /// Applies a durable change of the index, without freeing any cell or setting its checksums.

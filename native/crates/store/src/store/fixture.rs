@@ -23,6 +23,7 @@ impl Store {
         crcs: &[u32],
     ) {
         assert!(self.is_idle() && block.is_multiple_of(CHUNK), "whole chunks, and no job runs");
+        self.is_settled = false;
         let state = &mut self.cx.state;
         let at = state.tables.locate(pg, layer, block).expect("the layer and the PG exist");
         let mut bytes = Vec::new();

@@ -182,7 +182,7 @@ impl Store {
                 self.cx.out.request_poll();
             }
             self.index_reads.issue(&mut self.cx);
-            self.cx.state.index.evict();
+            self.cx.state.trim_caches();
         }
         self.cx.out.pop()
     }
@@ -208,7 +208,7 @@ impl Store {
         if !self.wipes.is_running() {
             self.discards.step(self.admission.capacity(), &mut self.cx);
         }
-        self.cx.state.index.evict();
+        self.cx.state.trim_caches();
     }
 
     fn step_parts(&mut self) -> Progress {
@@ -411,8 +411,7 @@ impl Store {
     pub fn set_budget(&mut self, budget: Budget) {
         self.is_settled = false;
         self.cx.budget = budget;
-        self.cx.state.index.set_budget(budget.index_bytes);
-        self.cx.state.crcs.set_cache_bytes(budget.crc_cache_bytes);
+        self.cx.state.set_memory_budget(budget.memory_bytes);
     }
 
     /// Replaces the reservations of thick volumes. The driver must call this before the first write.

@@ -1,6 +1,7 @@
 //! What a driver can ask a store without submitting an op.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 
 use shoal_types::{
     BlockState, HeadEpoch, LayerId, LayerSet, PgEpoch, PgId, Presence, Version, VolumeId,
@@ -13,7 +14,7 @@ use crate::params::{Budget, Identity};
 use crate::read::ReadPlan;
 use crate::state::tables::{LayerState, WatermarkRow};
 use crate::state_backup::MapOrder;
-use crate::stats::{Memory, Stats};
+use crate::stats::Stats;
 use crate::write::capacity::{root_bytes_max, soft_reserve};
 use crate::write::change::check_range;
 
@@ -112,7 +113,7 @@ impl Store {
             for (key, chunk) in state.dirty.from(Key::MIN) {
                 let Some(count) = counts.get_mut(&key.chunk.layer) else { continue };
                 let Ok(entry) = state.index.get(key) else { continue };
-                let held = entry.map_or(0, |entry| entry.data_mask());
+                let held = entry.map_or(0, |entry| entry.encoded().data_mask());
                 *count = chunk.iter().fold(*count, |sum, (bit, block)| {
                     let had = held >> bit & 1 == 1;
                     let has = block.content.is_data();
@@ -291,15 +292,10 @@ impl Store {
             lost_ranges: state.tables.lost().len() as u64,
             tables_full: capacity.metadata_full(cx),
             fenced: self.is_fenced(),
-            memory: Memory {
-                index: state.index.fixed_bytes() + state.crcs.directory_bytes(),
-                index_cache: state.index.cache_bytes(),
-                dirty: state.dirty.bytes(),
-                crc_overlay: state.crcs.overlay_bytes(),
-                crc_cache: state.crcs.cache_bytes(),
-                free_map: state.space.bytes(),
-                tables: state.tables.bytes(),
-            },
+            reads: cx.reads.reads.load(Ordering::Relaxed),
+            crc_misses: cx.reads.crc_misses.load(Ordering::Relaxed),
+            memory_for_all_metadata: state.memory_for_all_metadata(cx.budget.dirty_bytes),
+            memory: state.memory(),
             ..self.cx.counters
         }
     }

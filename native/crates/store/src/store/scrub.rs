@@ -307,6 +307,7 @@ impl Scrub {
             std::mem::replace(&mut self.next, Key { pg: keys.pg, chunk: segment.last }.next());
         let mut is_allocated = true;
         for entry in store.cx.state.index.entries(segment, is_wanted) {
+            let entry = entry.encoded();
             let key = Key { pg: keys.pg, chunk: entry.key() };
             let Some((pg, layer)) = self.wanted(key, store) else { continue };
             is_allocated &=

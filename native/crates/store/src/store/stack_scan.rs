@@ -134,6 +134,7 @@ impl StackScan {
         }
         let mut found: BTreeMap<ChunkKey, Masks> = BTreeMap::new();
         for entry in state.index.entries(segment, every_page) {
+            let entry = entry.encoded();
             found.insert(
                 entry.key(),
                 Masks { data: entry.data_mask(), opaque: entry.opaque_mask() },

@@ -1,4 +1,4 @@
-//! Tests an index of many pages with a cache of at most two: against a map while checkpoints split
+//! Tests an index of many pages with a cache of at most a few: against a map while checkpoints split
 //! and join pages, which pages a request reads, and what an unreadable page costs.
 
 use std::collections::BTreeMap;

@@ -10,6 +10,7 @@ mod harness;
 mod index_pages;
 mod index_size;
 mod integrity;
+mod memory_budget;
 mod merged_writes;
 mod packing;
 mod planned_reads;

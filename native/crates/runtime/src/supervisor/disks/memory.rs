@@ -10,8 +10,8 @@ use shoal_types::DiskId;
 
 /// The smallest budget that a peer chooses when none is configured.
 pub const DEFAULT_MEMORY_BYTES: u64 = 512 << 20;
-/// The bytes of disk for each byte of the default memory budget. This ratio caches the whole index
-/// of dense data (512 MiB per TiB).
+/// The bytes of disk for each byte of the default memory budget. This ratio (512 MiB per TiB)
+/// caches the whole index of dense data, and 40 % of the checksums.
 const DISK_BYTES_PER_DEFAULT_BYTE: u64 = 2048;
 /// The bytes of disk for each byte of memory that a store needs at least, for what it cannot evict
 /// from memory and a small cache (128 MiB per TiB).
@@ -27,9 +27,7 @@ const ROTATING_DIRTY_BYTES_MAX: u64 = 1 << 30;
 /// The number of writes that a fold (which moves logged writes to their place) keeps in flight on a
 /// rotating disk. Such a disk serves one command at a time, so a read waits for all of them.
 const ROTATING_DEPTH: u32 = 2;
-/// The fraction of a store's equal share that goes to the checksum cache.
-const CRC_CACHE_DIVISOR: u64 = 16;
-/// The divisor that limits the memory guaranteed to one store's index: at most the store's
+/// The divisor that limits the memory guaranteed to one store's metadata: at most the store's
 /// remaining equal share of the budget, divided by this.
 const GUARANTEED_DIVISOR: u64 = 4;
 /// The base size of an index, which gives each PG a few pages.
@@ -51,10 +49,6 @@ pub(super) fn request_bytes(memory: u64) -> u64 {
     memory / REQUESTS_DIVISOR
 }
 
-pub(super) fn total_bytes(budget: &Budget) -> u64 {
-    budget.dirty_bytes + budget.crc_cache_bytes + budget.index_bytes
-}
-
 /// Returns the memory that full disks need. With less, the stores exceed their budget.
 pub(super) fn needed_bytes(disk_bytes: u64) -> u64 {
     disk_bytes / DISK_BYTES_PER_NEEDED_BYTE
@@ -68,7 +62,7 @@ pub(super) fn default_budget(disk_bytes: u64, machine_bytes: Option<u64>) -> u64
 
 /// Divides `memory` among disks of the given sizes.
 ///
-/// Dirty blocks and checksum caches depend on the load, so they get equal shares. The indexes get
+/// Dirty blocks depend on the load, so they get equal shares. The indexes and the checksums get
 /// shares by disk size, on top of a guaranteed part. Without that part, a small disk would lose its
 /// cache when a much larger one is added.
 pub(super) fn divide(
@@ -82,8 +76,7 @@ pub(super) fn divide(
         let max = if rotating.contains(disk) { ROTATING_DIRTY_BYTES_MAX } else { DIRTY_BYTES_MAX };
         max.min(share / DIRTY_DIVISOR)
     };
-    let crc_cache_bytes = share / CRC_CACHE_DIVISOR;
-    let share = share - sizes.keys().map(dirty).sum::<u64>().div_ceil(disks) - crc_cache_bytes;
+    let share = share - sizes.keys().map(dirty).sum::<u64>().div_ceil(disks);
     let guaranteed =
         |size: u64| (INDEX_BASE_BYTES + needed_bytes(size)).min(share / GUARANTEED_DIVISOR);
     let all_guaranteed: u64 = sizes.values().map(|size| guaranteed(*size)).sum();
@@ -92,9 +85,8 @@ pub(super) fn divide(
     let by_size = |size: u64| (rest * u128::from(size).max(1) / total_size) as u64;
     let shallow = Budget { background_depth: ROTATING_DEPTH, gentle_depth: 1, ..Budget::default() };
     let budget = |disk: &DiskId, size: u64| Budget {
+        memory_bytes: dirty(disk) + guaranteed(size) + by_size(size),
         dirty_bytes: dirty(disk),
-        crc_cache_bytes,
-        index_bytes: guaranteed(size) + by_size(size),
         ..if rotating.contains(disk) { shallow } else { Budget::default() }
     };
     sizes.iter().map(|(disk, size)| (*disk, budget(disk, *size))).collect()
@@ -104,14 +96,17 @@ pub(super) fn divide(
 mod tests {
     use super::*;
 
+    fn metadata_bytes(budget: &Budget) -> u64 {
+        budget.memory_bytes - budget.dirty_bytes
+    }
+
     #[test]
     fn all_stores_together_stay_within_the_peers_memory() {
         for sizes in [vec![], vec![0], vec![7, 7, 7], vec![1 << 30, 1 << 40, 16 << 40, 0]] {
             let disks = (1..).map(DiskId).zip(sizes).collect();
             let budgets = divide(512 << 20, &disks, &BTreeSet::new());
             assert_eq!(budgets.len(), disks.len());
-            let bytes = |b: &Budget| b.dirty_bytes + b.crc_cache_bytes + b.index_bytes;
-            let sum: u64 = budgets.values().map(bytes).sum();
+            let sum: u64 = budgets.values().map(|budget| budget.memory_bytes).sum();
             assert!(sum <= 512 << 20 && (sum > 511 << 20 || disks.is_empty()), "{sum}");
         }
     }
@@ -135,7 +130,7 @@ mod tests {
         let budgets = divide(16 << 30, &disks, &[DiskId(2)].into());
         let dirty: Vec<u64> = budgets.values().map(|budget| budget.dirty_bytes).collect();
         assert_eq!(dirty, [256 << 20, 1 << 30]);
-        assert_eq!(budgets.values().map(total_bytes).sum::<u64>(), 16 << 30);
+        assert_eq!(budgets.values().map(|budget| budget.memory_bytes).sum::<u64>(), 16 << 30);
     }
 
     #[test]
@@ -145,12 +140,13 @@ mod tests {
         let small = budgets[&DiskId(1)];
         let large = budgets[&DiskId(2)];
         assert_eq!(small.dirty_bytes, large.dirty_bytes);
-        assert!(small.index_bytes * 2 < large.index_bytes);
+        assert!(metadata_bytes(&small) * 2 < metadata_bytes(&large));
     }
 
     #[test]
     fn a_small_disk_has_enough_beside_a_large_one() {
         let disks = [(DiskId(1), 1 << 30), (DiskId(2), 8 << 40)].into();
-        assert!(divide(512 << 20, &disks, &BTreeSet::new())[&DiskId(1)].index_bytes > 8 << 20);
+        let budgets = divide(512 << 20, &disks, &BTreeSet::new());
+        assert!(metadata_bytes(&budgets[&DiskId(1)]) > 8 << 20);
     }
 }

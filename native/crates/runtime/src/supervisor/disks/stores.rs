@@ -620,7 +620,7 @@ impl Stores {
 
     /// Returns the memory budget of all stores together, in bytes.
     pub fn memory_bytes(&self) -> u64 {
-        self.budgets().values().map(memory::total_bytes).sum()
+        self.budgets().values().map(|budget| budget.memory_bytes).sum()
     }
 
     /// Returns the memory that the stores need when the disks are full, in bytes.

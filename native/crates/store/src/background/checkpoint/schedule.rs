@@ -9,11 +9,9 @@ use crate::ondisk::layout::CELL_BYTES;
 use crate::records::root::RootHeader;
 use crate::write::capacity::Capacity;
 
-/// The multiple of the checksum cache's budget that the unwritten checksum changes may reach before
-/// a checkpoint starts. The next constant is the fraction of the index budget for unwritten index
-/// changes.
-const CRC_OVERLAY_FACTOR: u64 = 4;
-const INDEX_OVERLAY_DIVISOR: u64 = 2;
+/// A checkpoint starts when the unwritten changes of the index and of the checksums take this fraction
+/// of the memory, and at least the next constant.
+const OVERLAY_DIVISOR: u64 = 3;
 const OVERLAY_MIN_BYTES: u64 = 64 << 10;
 /// A checkpoint that ran out of cells is tried again when this many are free.
 const CHECKPOINT_CELLS_MIN: u64 = 128;
@@ -32,15 +30,13 @@ pub(crate) enum Trigger {
 impl Trigger {
     /// Returns whether a checkpoint should begin as soon as the metadata log is applied.
     pub fn is_due(self, meta_log: &Log, Context { budget, state, .. }: &Context) -> bool {
-        let crc_limit = (budget.crc_cache_bytes * CRC_OVERLAY_FACTOR).max(OVERLAY_MIN_BYTES);
-        let index_limit = (budget.index_bytes / INDEX_OVERLAY_DIVISOR).max(OVERLAY_MIN_BYTES);
         match self {
             Self::Nothing => false,
             Self::Request => true,
             Self::Limit => {
+                let limit = (budget.memory_bytes / OVERLAY_DIVISOR).max(OVERLAY_MIN_BYTES);
                 meta_log.used() * 2 > meta_log.cells()
-                    || state.crcs.overlay_bytes() > crc_limit
-                    || state.index.overlay_bytes() > index_limit
+                    || state.crcs.overlay_bytes() + state.index.overlay_bytes() > limit
             }
         }
     }

@@ -9,7 +9,7 @@ use shoal_types::{Version, mutant};
 use crate::background::cell_writes::CellWrites;
 use crate::index::entry::bits;
 use crate::index::packed::UNITS;
-use crate::index::{Encoded, Entry, Group, Key, NotCached, Place, Stamp, Usage};
+use crate::index::{Encoded, Entry, FoundEntry, Group, Key, NotCached, Place, Stamp, Usage};
 use crate::records::meta_record::{CellChanges, EntryChange};
 use crate::space::{Space, Stream};
 use crate::state::State;
@@ -75,6 +75,7 @@ impl Plans {
         let watermark = tables.watermark_row(row.volume, owner).watermark;
         mutant!(FoldAboveWatermark => let watermark = Version::new(u32::MAX, 1 << 40));
         let stored = index.get(key)?;
+        let stored = stored.as_ref().map(FoundEntry::encoded);
         let before = stored.map_or_else(|| Entry::new(key.chunk), Encoded::decode);
         let mut entry = before.clone();
         self.cells.written.clear();

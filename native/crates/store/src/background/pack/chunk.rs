@@ -66,7 +66,9 @@ impl State {
             if tables.owner_of(key) != scope.pair.1 || tables.is_lost(KeyRange::of_key(key)) {
                 continue;
             }
-            let Some(chunk) = ChunkPack::of(key, (pg, row.layer), stored) else { continue };
+            let Some(chunk) = ChunkPack::of(key, (pg, row.layer), stored.encoded()) else {
+                continue;
+            };
             if chunk.version > scope.limit || dirty.chunk(key).is_some() {
                 backlog.defer(scope.pair, chunk.version);
                 continue;

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use shoal_types::erasure::AREA_BLOCKS;
 use shoal_types::{LayerId, PgId, StoreError, StoreOp, StoreReply};
 
-use crate::index::{ChunkKey, Encoded, Key, KeyRange, PageSummary, Pins};
+use crate::index::{ChunkKey, FoundEntry, Key, KeyRange, PageSummary, Pins};
 use crate::records::rows::LayerRow;
 use crate::state::dirty::DirtyChunk;
 use crate::state::tables::Tables;
@@ -152,11 +152,15 @@ impl List {
             segment = segment.until(key.chunk);
         }
         let mut work = 0;
-        let mut chunks: BTreeMap<u32, (Option<Encoded<'_>>, Option<&DirtyChunk>)> = BTreeMap::new();
+        let mut chunks: BTreeMap<u32, (Option<FoundEntry<'_>>, Option<&DirtyChunk>)> =
+            BTreeMap::new();
         for entry in state.index.entries(segment, is_wanted) {
             work += 1;
-            if entry.key().layer == number && entry.stamps().any(|stamp| filter.accepts(stamp)) {
-                chunks.entry(entry.key().chunk).or_default().0 = Some(entry);
+            if entry.key().layer == number
+                && entry.encoded().stamps().any(|stamp| filter.accepts(stamp))
+            {
+                let chunk = entry.key().chunk;
+                chunks.entry(chunk).or_default().0 = Some(entry);
             }
         }
         for (key, dirty) in state.dirty.range(segment) {
@@ -169,7 +173,7 @@ impl List {
         for (chunk, (entry, dirty)) in chunks {
             let key = Key { pg: keys.pg, chunk: ChunkKey { tree: row.tree, chunk, layer: number } };
             if !self.found.is_full() && state.tables.owner_of(key) == pg {
-                let held = (entry.map(Encoded::decode), dirty);
+                let held = (entry.map(|entry| entry.encoded().decode()), dirty);
                 self.found.add(filter, &row, u64::from(chunk) * CHUNK, held, self.after);
             }
         }

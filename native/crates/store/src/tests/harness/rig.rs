@@ -32,9 +32,8 @@ pub fn identity() -> Identity {
 pub fn params(image_bytes: u64, start_id: u64) -> Params {
     let budget = Budget {
         dirty_bytes: 1 << 20,
-        crc_cache_bytes: 4096,
-        // The cache holds two pages, or none.
-        index_bytes: if start_id.is_multiple_of(2) { 12_000 } else { 0 },
+        // The caches hold a few index pages or none, and one page of checksums.
+        memory_bytes: if start_id.is_multiple_of(2) { 12_000 } else { 0 },
         background_depth: 4,
         gentle_depth: 4,
         discard_rate: 0,

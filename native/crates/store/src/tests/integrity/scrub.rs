@@ -193,7 +193,7 @@ fn cell_use(rig: &Rig, entries: &BTreeMap<Key, Entry>, cell: u64) -> CellUse {
 /// affected blocks and the number of metadata cells.
 fn damage(rig: &mut Rig, count: usize, rng: &mut SeededRng) -> (BTreeSet<BadBlock>, u64) {
     // A corrupt index page can be rewritten only while it is cached.
-    rig.store.set_budget(Budget { index_bytes: 4 << 20, ..rig.store.cx.budget });
+    rig.store.set_budget(Budget { memory_bytes: 4 << 20, ..rig.store.cx.budget });
     scrub(rig, rng);
     let layout = rig.store.cx.layout;
     let entries = rig.entries();

@@ -330,7 +330,7 @@ fn close_abandons_a_checkpoint_and_a_slow_fold() {
 fn checkpoint_frees_old_pages_in_small_steps() {
     let mut rng = SeededRng::new(4);
     let mut rig = filled(&mut rng);
-    rig.store.set_budget(crate::Budget { index_bytes: 64 << 20, ..rig.store.cx.budget });
+    rig.store.set_budget(crate::Budget { memory_bytes: 64 << 20, ..rig.store.cx.budget });
     rig.store.checkpoint();
     let volume = VOLUME;
     let pg = PG;
