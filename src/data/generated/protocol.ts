@@ -1904,6 +1904,14 @@ export type StoreStats = {
   index_bytes: number
   /** The number of index pages that were read because they were not cached. */
   index_reads: number
+  /** The number of reads since the store was opened. */
+  reads: number
+  /** The number of those reads that had to wait for an index page. */
+  index_misses: number
+  /** The number of those reads whose checksums were not in memory. */
+  checksum_misses: number
+  /** The memory budget with which this store would cache its whole index and all of its checksums. */
+  memory_for_all_metadata: number
   /** The number of unreadable index pages whose replicas have not been rebuilt yet. */
   lost_index_pages: number
   /** The free space that was discarded. */

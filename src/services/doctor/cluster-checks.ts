@@ -4,12 +4,17 @@ import { BlockList, isIPv4 } from 'node:net'
 import { isLoopback, parseHostPort } from '../../common/host-port.ts'
 import type { Layer } from '../../common/os/device-stack.ts'
 import { formatExactSize, formatSize } from '../../common/units.ts'
-import type { NarrowPath } from '../../data/protocol.ts'
+import type { NarrowPath, StoreStats } from '../../data/protocol.ts'
 import { type ClusterState, peerName } from '../../data/state.ts'
 import { networksOf } from '../../state/documents/networks.ts'
 import { allServices, floatingHosts } from '../../state/exports/services.ts'
 import type { FailedLink } from './attempts.ts'
 import { type Check, finding, ok } from './check.ts'
+
+/** The share of extra disk reads from which more memory is worth a note. */
+const notableMissShare = 0.1
+/** Fewer reads than this say nothing about the caches, which start empty. */
+const notableReads = 100_000
 
 /** The inputs of the cluster checks. */
 export interface ClusterFacts {
@@ -20,6 +25,8 @@ export interface ClusterFacts {
   memoryBytes: number
   /** The memory that their indexes may need when the disks are full. */
   memoryWantedBytes: number
+  /** The figures of each store of this peer. */
+  stores: readonly Partial<StoreStats>[]
   /** Maps the ID of each local file-backed disk to the device number of its file system. */
   files: ReadonlyMap<number, number>
   /** The paths of those files that users other than the owner can access. */
@@ -69,15 +76,39 @@ function checkAllocation({ layers }: ClusterFacts): Check {
   return finding('warn', name, message, 'allocate each file in full: fallocate -l SIZE FILE')
 }
 
-function checkMemory({ memoryBytes, memoryWantedBytes: wanted }: ClusterFacts): Check {
-  if (wanted <= memoryBytes) return ok('memory', `${formatSize(memoryBytes)} for disks`)
-  const setting = formatExactSize(Math.ceil(wanted / 2 ** 20) * 2 ** 20)
+/** Formats a size as a value of `data.memory`. */
+function formatMemorySetting(bytes: number): string {
+  return formatExactSize(Math.ceil(bytes / 2 ** 20) * 2 ** 20)
+}
+
+/** Notes how many disk reads more memory would save, judging by the reads since the stores opened. */
+function checkCacheMisses({ memoryBytes, stores }: ClusterFacts): Check {
+  const total = (figure: keyof StoreStats) =>
+    stores.reduce((sum, stats) => sum + (stats[figure] ?? 0), 0)
+  const budget = `${formatSize(memoryBytes)} for disks`
+  const reads = total('reads')
+  const missShare = (total('index_misses') + total('checksum_misses')) / reads
+  const wanted = total('memory_for_all_metadata')
+  if (reads < notableReads || missShare < notableMissShare || wanted <= memoryBytes)
+    return ok('memory', budget)
+  return finding(
+    'note',
+    'memory',
+    `${budget}: every 100 reads took ${Math.round(missShare * 100)} more disk reads, ` +
+      'because their checksums or index pages were not cached',
+    `to cache all of them, set data.memory to ${formatMemorySetting(wanted)}`,
+  )
+}
+
+function checkMemory(facts: ClusterFacts): Check {
+  const { memoryBytes, memoryWantedBytes: wanted } = facts
+  if (wanted <= memoryBytes) return checkCacheMisses(facts)
   return finding(
     'warn',
     'memory',
     `the budget is ${formatSize(memoryBytes)}, but full disks need ${formatSize(wanted)}: ` +
       'as they fill, reads get slower and the budget may be exceeded',
-    `set data.memory to ${setting}, or add memory to the machine`,
+    `set data.memory to ${formatMemorySetting(wanted)}, or add memory to the machine`,
   )
 }
 

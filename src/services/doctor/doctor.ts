@@ -122,6 +122,7 @@ async function runClusterChecks(init: DoctorInit, self: number): Promise<Check[]
     layers: (await Promise.all(responsive.map(disk => layersOf(disk.path)))).flat(),
     memoryBytes: data.budget.bytes ?? 0,
     memoryWantedBytes: data.budget.wanted_bytes ?? 0,
+    stores: disks.map(disk => disk.stats),
   }
   const dir = { path: init.dir, isEncrypted: await isOnDmCrypt(init.dir) }
   return [

@@ -191,6 +191,8 @@ test('metrics count operations per volume and commits per disk', async () => {
   }
   const commits = [...series].find(([name]) => name.startsWith('shoal_store_commits_total{disk='))
   assert.ok(commits![1] > 0)
+  for (const figure of ['reads_total', 'memory_bytes', 'memory_wanted_bytes'])
+    assert.ok(series.get(commits![0].replace('commits_total', figure))! > 0, figure)
 })
 
 test('top on another peer shows the I/O of the volume and of every disk', async () => {

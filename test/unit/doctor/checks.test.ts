@@ -85,6 +85,7 @@ const clusterFindings = (
     self: 1,
     memoryBytes: 2 ** 29,
     memoryWantedBytes: 2 ** 29,
+    stores: [],
     files: new Map(),
     exposedFiles: [],
     layers: [],
@@ -111,6 +112,23 @@ doctor('notes a client address in a replication network', () => {
   assert.equal(withPortalAt('10.0.2.1:3260'), [])
   assert.match(withPortalAt('10.0.1.1:3260').join(), /^clients connect to 10\.0\.1\.1, in a/)
   assert.match(withPortalAt('[fd00::1]:3260').join(), 'fd00::1')
+})
+
+doctor('says how many disk reads more memory would save', () => {
+  const busy = {
+    reads: 1e6,
+    index_misses: 2e4,
+    checksum_misses: 5e5,
+    memory_for_all_metadata: 2 ** 30,
+  }
+  const findings = (...stores: ClusterFacts['stores']) => clusterFindings(noChange, { stores })
+  const [note] = findings(busy, { ...busy, checksum_misses: 3e5 }, {})
+  assert.equal(note!.result, 'note')
+  assert.match(note!.message, '512MiB for disks: every 100 reads took 42 more disk reads')
+  assert.match(note!.next!, 'set data.memory to 2GiB')
+  assert.equal(findings({ ...busy, checksum_misses: 5e4 }), [], 'the working set fits')
+  assert.equal(findings({ ...busy, memory_for_all_metadata: 2 ** 28 }), [], 'everything fits')
+  assert.equal(findings({ ...busy, reads: 1000 }), [], 'the caches are still filling')
 })
 
 doctor('reports unsuitable memory budgets, disks and addresses', () => {

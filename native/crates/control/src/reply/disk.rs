@@ -215,6 +215,14 @@ pub struct StoreStats {
     pub index_bytes: u64,
     /// The number of index pages that were read because they were not cached.
     pub index_reads: u64,
+    /// The number of reads since the store was opened.
+    pub reads: u64,
+    /// The number of those reads that had to wait for an index page.
+    pub index_misses: u64,
+    /// The number of those reads whose checksums were not in memory.
+    pub checksum_misses: u64,
+    /// The memory budget with which this store would cache its whole index and all of its checksums.
+    pub memory_for_all_metadata: u64,
     /// The number of unreadable index pages whose replicas have not been rebuilt yet.
     pub lost_index_pages: u64,
     /// The free space that was discarded.

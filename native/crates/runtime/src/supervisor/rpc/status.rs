@@ -307,6 +307,7 @@ impl<'a> Reporter<'a> {
         for (disk, report) in self.query_stores(&[]) {
             store_metrics(&mut out, disk, &report);
             compression_metrics(&mut out, disk, &report.stats);
+            memory_metrics(&mut out, disk, &report.stats);
         }
         for (disk, entry) in self.stores.iter() {
             let help = "1 if the store has failed.";
@@ -398,6 +399,10 @@ fn store_stats(report: &StoreReport) -> reply::StoreStats {
         log_device_free_bytes: stats.log_device_free_bytes,
         index_bytes: stats.index_bytes,
         index_reads: stats.index_reads,
+        reads: stats.reads,
+        index_misses: stats.index_misses,
+        checksum_misses: stats.crc_misses,
+        memory_for_all_metadata: stats.memory_for_all_metadata,
         lost_index_pages: stats.lost_ranges,
         discarded_bytes: stats.discarded_bytes,
         queued_ops: stats.queued_ops,
@@ -498,6 +503,32 @@ fn compression_metrics(out: &mut Exposition, disk: DiskId, stats: &shoal_store::
     );
     out.add("shoal_store_pack_read_bytes_total", "Bytes read for compression.", &labels, read);
     out.add("shoal_store_pack_written_bytes_total", "Bytes that replaced them.", &labels, written);
+}
+
+fn memory_metrics(out: &mut Exposition, disk: DiskId, stats: &shoal_store::Stats) {
+    let labels = format!("disk=\"{}\"", disk.0);
+    let figures = [
+        ("shoal_store_reads_total", "Reads of blocks.", stats.reads),
+        (
+            "shoal_store_index_misses_total",
+            "Reads that waited for an index page.",
+            stats.index_misses,
+        ),
+        (
+            "shoal_store_checksum_misses_total",
+            "Reads whose checksums were not cached.",
+            stats.crc_misses,
+        ),
+        ("shoal_store_memory_bytes", "Memory in use.", stats.memory.total()),
+        (
+            "shoal_store_memory_wanted_bytes",
+            "Memory that would cache the whole index and all checksums.",
+            stats.memory_for_all_metadata,
+        ),
+    ];
+    for (name, help, value) in figures {
+        out.add(name, help, &labels, value);
+    }
 }
 
 fn store_metrics(out: &mut Exposition, disk: DiskId, report: &StoreReport) {
