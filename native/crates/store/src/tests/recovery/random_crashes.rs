@@ -205,7 +205,7 @@ macro_rules! catch_mutants {
 
 // A range begins at or just before a seed that catches its mutant, because each miss takes seconds.
 catch_mutants! {
-    catches_pinned_cells_freed_early: FreeNamed 1031..1400,
+    catches_pinned_cells_freed_early: FreeNamed 1043..1400,
     catches_entries_logged_before_their_data: NoSyncBeforeSet 1000..1200,
     catches_tail_logged_before_the_entries: TailEarly 1000..1200,
     catches_page_images_overwritten_in_place: PageInPlace 1000..1200,
@@ -221,7 +221,7 @@ catch_mutants! {
     catches_a_freed_cell_kept_in_the_stored_map: FreedCellNotLogged 1000..1200,
     catches_a_sync_of_the_wrong_device: SyncOnWrongDevice FIRST_DEVICE_SEED..FIRST_DEVICE_SEED + 200,
     catches_a_moved_cell_released: MovedCellReleased FIRST_SHARD_SEED..FIRST_SHARD_SEED + 200,
-    catches_packing_under_an_overwrite: PackIgnoresOverwrite PACKING + 1..PACKING + 60,
+    catches_packing_under_an_overwrite: PackIgnoresOverwrite PACKING + 3..PACKING + 60,
     catches_packed_blocks_counted_as_cells: PackedCountsAsCell PACKING + 1..PACKING + 60,
     catches_a_cell_moved_under_a_fold: FoldedCellMoved FIRST_SHARD_SEED..FIRST_SHARD_SEED + 200,
 }
