@@ -206,8 +206,8 @@ export interface Transfer {
   digest(source: TransferExport, isRaw: boolean): Promise<{ sha256: string } | Failure>
   /** Zeroes the data of the export `within` some ascending ranges. */
   clear(target: TransferExport, within: ByteRange[]): Promise<StreamTotals | Failure>
-  /** Reads all data of the export, and fails with `io` at a block that is lost. */
-  readThrough(source: TransferExport): Promise<StreamTotals | Failure>
+  /** Reads the data of the export within a range, and fails with `io` at a block that is lost. */
+  readThrough(source: TransferExport, within: ByteRange): Promise<StreamTotals | Failure>
   /** Copies ranges of the raw image on `fd` to the same places in the export. */
   copyRanges(
     target: TransferExport,

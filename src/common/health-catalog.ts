@@ -562,7 +562,12 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   restore_incomplete: [
     'warning',
     'restoring.md#damaged-backups',
-    'A restore has skipped damaged ranges.',
+    'A restore has skipped damaged ranges, or cannot restore some ranges of a volume that is in use.',
+  ],
+  restore_serving: [
+    'notice',
+    'restoring.md#use-a-volume-while-it-is-restored',
+    'A volume is in use before its restore is complete, and so depends on its backup target.',
   ],
   restricted_client: [
     'notice',

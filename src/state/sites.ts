@@ -67,6 +67,21 @@ export function reservedVolumes({ sites }: ClusterState): Set<number> {
   ])
 }
 
+/** Returns whether clients can use the volume of a restore. An existing one is saved in a snapshot first. */
+export function isServing(
+  state: ClusterState,
+  { volume: id, in_place }: RestoreJobRecord,
+): boolean {
+  const volume = volumeById(state, id)
+  return Boolean(volume.fill && (!in_place || snapshotWith(volume, in_place.saved.identity)))
+}
+
+/** Returns the IDs of those reserved volumes that no client can use. */
+export function withheldVolumes(state: ClusterState): Set<number> {
+  const serving = state.sites.restores.filter(job => isServing(state, job))
+  return reservedVolumes(state).difference(new Set(serving.map(job => job.volume)))
+}
+
 /**
  * Whether a restore has skipped damaged ranges of a volume, and the operator has not dismissed the warning.
  * No schedule backs it up meanwhile, because that backup would pass for the newest intact one.

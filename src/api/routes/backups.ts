@@ -15,7 +15,15 @@ import { RestoreSchema, selector } from './restores.ts'
 import { Decrypt, Flag, keepOwedFields, Model, Name, Nullable, OrNull, Strict } from './schemas.ts'
 import { TaskId } from './tasks.ts'
 
-const jobStatesWorstFirst = ['failed', 'incomplete', 'running', 'waiting', 'suspended', 'idle']
+const jobStatesWorstFirst = [
+  'failed',
+  'incomplete',
+  'running',
+  'waiting',
+  'on_demand',
+  'suspended',
+  'idle',
+]
 const Tier = Strict(
   {
     period_ms: Interval('the first backup of each such period is kept'),
@@ -343,7 +351,7 @@ export const backupRoutes = {
     {
       endpoint: 'POST /v1/backup-jobs/cancel',
       role: 'operator',
-      summary: 'Abandon the backups of a volume or its restore, which deletes a new volume',
+      summary: 'Abandon the backups of a volume or its restore, which deletes an unused new volume',
       body: Type.Object({
         volume: Name,
         target: Type.Optional(
@@ -351,7 +359,10 @@ export const backupRoutes = {
         ),
       }),
       reply: Type.Object({
-        cancelled: Type.Enum(['restore', 'restore_in_place', 'notice', 'backup']),
+        cancelled: Type.Enum(['restore', 'restore_in_place', 'copying', 'notice', 'backup'], {
+          description:
+            'after copying, a volume that has been used stays, and is restored on demand',
+        }),
       }),
     },
     async ({ services, caller, body }) =>

@@ -11,7 +11,7 @@ import { withTenantRoom } from '../access/project-scope.ts'
 import { requireInScope } from '../access/scope.ts'
 import { define } from '../route.ts'
 import { jobFields } from './mirrors.ts'
-import { Default, Flag, Model, Name, Nullable, OrNull, Strict } from './schemas.ts'
+import { Default, Flag, Milliseconds, Model, Name, Nullable, OrNull, Strict } from './schemas.ts'
 import { TaskId } from './tasks.ts'
 
 /** The fields of a request that select a backup. */
@@ -25,10 +25,21 @@ export const RestoreSchema = Model('RestoreJob', {
     Type.String({ description: 'the snapshot of the backup, or of the content before a rollback' }),
   ),
   backup: Type.String(),
-  state: Type.Enum(['waiting', 'running', 'failed', 'incomplete'], {
-    description: 'a restore that has succeeded completely is no longer listed',
+  state: Type.Enum(['waiting', 'running', 'on_demand', 'failed', 'incomplete'], {
+    description:
+      'a restore that has succeeded completely is no longer listed; one on demand fetches only what is used',
   }),
   missing: Ranges,
+  unrestored: Type.Optional(
+    Type.Number({
+      description: 'if clients can use the volume meanwhile: its bytes that depend on the backup',
+    }),
+  ),
+  has_clients: Type.Optional(
+    Type.Boolean({
+      description: 'it or its group has been used, so a cancellation leaves it on demand',
+    }),
+  ),
   warning: Type.Optional(
     Type.String({ description: 'at its start: what is doubtful about the choice of the backup' }),
   ),
@@ -153,6 +164,15 @@ export const restoreRoutes = {
         ),
         skip_damaged: Flag('restore what is left of a damaged backup'),
         dry_run: Type.Optional(Type.Boolean({ description: 'only check that it can be started' })),
+        on_demand: Type.Optional(
+          Type.Boolean({ description: 'fetch only what clients use; such a restore has no task' }),
+        ),
+        keep_ms: Type.Optional(
+          Milliseconds('with on_demand, purge the new volume after this time, unless it is in use'),
+        ),
+        resume: Type.Optional(
+          Type.Boolean({ description: 'let the restore on demand of this volume fetch all data' }),
+        ),
         with_settings: Type.Optional(
           Type.Boolean({
             description: 'also restore the settings, labels and schedules; needs the role admin',
@@ -163,7 +183,8 @@ export const restoreRoutes = {
     },
     async ({ services, body, caller }) => {
       if (body.with_settings) requireRole(caller, 'admin', 'restoring settings and schedules')
-      const isInPlace = (body.rollback || isSnapshotName(body.name)) && !body.dry_run
+      const isInPlace =
+        (body.rollback || isSnapshotName(body.name)) && !body.dry_run && !body.resume
       const existing = isInPlace ? [body.name.split('@')[0]!] : []
       return withTenantRoom({ services, caller }, existing, () =>
         services.sites.restores.start({ ...body, prefix: caller.prefix }),

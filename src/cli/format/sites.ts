@@ -129,8 +129,9 @@ export const backupJobColumns: Column<BackupJob>[] = [
 export const restoreColumns: Column<Restore>[] = [
   { header: 'restoring', value: row => row.volume },
   { header: 'from', value: row => row.backup },
-  { header: 'state', value: row => row.state },
+  { header: 'state', value: row => row.state.replace('_', ' ') },
   { header: 'progress', value: formatProgress },
+  { header: 'not restored', value: row => (row.unrestored ? formatSize(row.unrestored) : '') },
 ]
 
 /** The columns of the exported backups in `backup status`. */

@@ -35,13 +35,13 @@ export interface VolumeRestore {
 
 /** Returns the row for a restore that the cluster lists. */
 export function rowOf(restore: Reply<'backup.restore'>): VolumeRestore {
-  const { volume, snapshot, backup, error, warning, task } = restore
+  const { volume, snapshot, backup, warning, task } = restore
   return {
     volume,
     ...(snapshot && { snapshot }),
     backup,
     state: stateOf(restore),
-    error: error?.message ?? null,
+    error: errorOf(restore),
     ...(warning && { warning }),
     ...(task && { task }),
   }
@@ -49,7 +49,14 @@ export function rowOf(restore: Reply<'backup.restore'>): VolumeRestore {
 
 /** Returns the state to show for a restore. One that waits for its turn is shown as running. */
 function stateOf({ state }: Reply<'backup.restore'>): VolumeRestore['state'] {
+  if (state === 'on_demand') return 'failed'
   return state === 'waiting' ? 'running' : state
+}
+
+/** Returns why a restore that the cluster lists does not advance, or null if it does. */
+export function errorOf({ volume, state, error }: Reply<'backup.restore'>): string | null {
+  if (state !== 'on_demand') return error?.message ?? null
+  return `it has been cancelled or has failed; to complete it: shoal backup restore ${volume} --resume`
 }
 
 /** Returns why a restore that has ended has not succeeded, or null if it has. */
@@ -129,7 +136,7 @@ export async function followRestores(
   for (const one of started) {
     const job = jobs.get(one.volume)
     if (one.backup === null) all.push(one)
-    else if (job) all.push({ ...one, state: stateOf(job), error: job.error?.message ?? null })
+    else if (job) all.push({ ...one, state: stateOf(job), error: errorOf(job) })
     else all.push({ ...one, ...(await endOf(api, one)) })
   }
   return all

@@ -1,6 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
-import type { Contract } from '../../api/contract.ts'
+import type { Contract, Reply } from '../../api/contract.ts'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import type { ConfirmValues } from '../../cli/confirm.ts'
 import { followTask } from '../../cli/follow-task.ts'
@@ -9,6 +9,7 @@ import { formatRanges } from '../../cli/format/sites.ts'
 import { abbreviate } from '../../cli/format/snapshots.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { markSuffix, parseBackupName, suffixFlag } from '../../cli/parse/site-flags.ts'
+import { parseKeep } from '../../cli/parse/snapshot-flags.ts'
 import {
   failureOf,
   followRestores,
@@ -24,8 +25,8 @@ import { renderTable } from '../../common/text/table.ts'
 export default class BackupRestore extends ShoalCommand {
   static override summary = 'Restore a backup into a new or an existing volume'
   static override description =
-    'The volume cannot be used until the restore is complete. The restore continues in the ' +
-    'background, and resumes after any outage. It is undone if the backup is damaged. ' +
+    'The volume can be used at once: what a client needs is fetched first. The restore continues in the ' +
+    'background, and resumes after any outage. It is undone if the backup is damaged, unless the volume has been used. ' +
     'With --skip-damaged it passes over missing ' +
     'and damaged objects, and reports their ranges, which keep older data or zeros.\n\n' +
     'An existing volume must be detached. With --rollback, it gets the content of the backup, ' +
@@ -48,6 +49,8 @@ export default class BackupRestore extends ShoalCommand {
     '<%= config.bin %> backup restore offsite/db0@backup-20300131-020000-3fa8 db0-january',
     '<%= config.bin %> backup restore offsite/db0 db0 --rollback --at yesterday --wait',
     '<%= config.bin %> backup restore offsite/db0 db0@from-backup',
+    '<%= config.bin %> backup restore offsite/db0 db0-look --on-demand --keep 1d',
+    '<%= config.bin %> backup restore db0-look --resume',
     '<%= config.bin %> backup restore offsite/data --group --suffix -restored --wait',
     '<%= config.bin %> backup restore offsite --all --with-settings --wait',
   ]
@@ -55,7 +58,7 @@ export default class BackupRestore extends ShoalCommand {
     backup: Args.string({
       required: true,
       description:
-        'TARGET/VOLUME for its newest backup, TARGET/VOLUME@SNAPSHOT, or TARGET with --all or --cluster',
+        'TARGET/VOLUME for its newest backup, TARGET/VOLUME@SNAPSHOT, TARGET with --all or --cluster, or a volume with --resume',
     }),
     name: Args.string({ description: 'name of the volume, or VOLUME@NAME for a new snapshot' }),
   }
@@ -121,6 +124,19 @@ export default class BackupRestore extends ShoalCommand {
       description: 'restore what is left of a damaged backup',
       default: false,
     }),
+    'on-demand': Flags.boolean({
+      description: 'fetch only what is used, so that the volume keeps depending on the backup',
+      exclusive: ['all', 'group', 'cluster', 'resume'],
+    }),
+    keep: Flags.string({
+      description: 'with --on-demand, purge the new volume after this time, unless it is in use',
+      helpValue: 'DURATION',
+      dependsOn: ['on-demand'],
+    }),
+    resume: Flags.boolean({
+      description: 'fetch all that a volume which is restored on demand still lacks',
+      exclusive: ['all', 'group', 'cluster', 'rollback', 'at', 'policy', 'encrypt', 'decrypt'],
+    }),
     wait: Flags.boolean({
       char: 'w',
       description: 'wait until the restore is complete',
@@ -141,6 +157,7 @@ export default class BackupRestore extends ShoalCommand {
       ...(flags.rollback && { rollback: true }),
       ...(flags.at !== undefined && { at_ms: parsePastTime(flags.at, systemClock.nowMs()) }),
     }
+    if (flags.resume) return this.#resume(api, args, options, flags)
     const cluster = flags['from-cluster'] ?? null
     const forEach = { ...options, suffix: flags.suffix ?? '' }
     if (flags.cluster && name === undefined && !args.backup.includes('/'))
@@ -171,7 +188,31 @@ export default class BackupRestore extends ShoalCommand {
         },
       )
     }
-    return this.#restoreOne(api, { ...parseBackupName(args.backup), name, ...options }, flags)
+    const demand = flags['on-demand'] && {
+      on_demand: true,
+      keep_ms: parseKeep(flags.keep) ?? undefined,
+    }
+    if (demand && flags.wait)
+      throw new ShoalError('usage', 'a restore on demand has no end to wait for', {
+        next: 'omit --wait, because the volume can be used at once',
+      })
+    const body = { ...parseBackupName(args.backup), name, ...options, ...demand }
+    return this.#restoreOne(api, body, flags)
+  }
+
+  async #resume(
+    api: ApiClient,
+    { backup, name = backup }: { backup: string; name?: string | undefined },
+    options: Pick<RestoreOptions, 'policy' | 'skip_damaged'>,
+    flags: { wait: boolean; json: boolean },
+  ): Promise<void> {
+    const job = (await api.call('backup.status')).restores.find(one => one.volume === name)
+    if (!job)
+      throw new ShoalError('not_found', `no volume ${name} is being restored`, {
+        next: 'name one of those in: shoal backup status',
+      })
+    const selector = parseBackupName(backup === name ? job.backup : backup)
+    return this.#restoreOne(api, { ...selector, name, ...options, resume: true }, flags)
   }
 
   async #rebuild(
@@ -239,12 +280,7 @@ export default class BackupRestore extends ShoalCommand {
     const begun = await api.call('backup.restore', { body })
     const { volume: name, into, snapshot, backup, warning } = begun
     if (warning) this.note(`warning: ${warning}`)
-    if (!flags.wait)
-      return this.print(
-        flags.json,
-        begun,
-        () => `restoring ${begun.backup} into ${body.name}: shoal task show ${begun.task}`,
-      )
+    if (!flags.wait) return this.print(flags.json, begun, () => describeStart(begun, body.name))
     const options = { label: `restore of ${name}`, stopsAtFault: true }
     await followTask(api, begun.task, flags.json ? null : text => this.note(text), options).catch(
       async thrown => {
@@ -290,7 +326,7 @@ export default class BackupRestore extends ShoalCommand {
     const failed = all.filter(one => one.state === 'failed' || one.state === 'incomplete')
     if (failed.length === 0) return
     if (all.some(one => one.is_joint && one.state === 'running')) {
-      const message = 'the restore of the group waits, and none of its volumes can be used'
+      const message = 'the restore of the group waits, and none of its volumes is complete'
       throw new ShoalError('io', message, {
         why: `the restore of ${failed.map(one => one.volume).join(', ')} has failed`,
         next: `correct the cause, and it continues; or undo it for all: shoal backup cancel ${failed[0]!.volume}`,
@@ -304,4 +340,11 @@ export default class BackupRestore extends ShoalCommand {
       },
     )
   }
+}
+
+function describeStart(begun: Reply<'backup.restore'>, name: string): string {
+  const { backup, task, unrestored } = begun
+  if (!task) return `${name} can be used now, and fetches from ${backup} what is used`
+  const usable = unrestored === undefined ? '' : `\n${name} can be used now`
+  return `restoring ${backup} into ${name}: shoal task show ${task}${usable}`
 }

@@ -65,6 +65,7 @@ import { SignIn } from '../../services/remote-api/sign-in/sign-in.ts'
 import { UserTokens } from '../../services/remote-api/sign-in/user-tokens.ts'
 import { TokenWatch } from '../../services/remote-api/token-watch.ts'
 import { ApiTokens } from '../../services/remote-api/tokens.ts'
+import { Tunnels } from '../../services/remote-api/tunnels.ts'
 import { SiteServices } from '../../services/sites.ts'
 import { Bench } from '../../services/volume/bench.ts'
 import { Clones } from '../../services/volume/clones.ts'
@@ -268,6 +269,11 @@ function snapshotUsers(
   }
 }
 
+function tunnelsOf({ cluster, paths, peer }: ServicesInit): Tunnels {
+  const self = { id: () => peer.peerId, identityPath: paths.identity }
+  return new Tunnels(new Forwarder(cluster, self), paths.nbdSocket)
+}
+
 function transferServices(
   init: ServicesInit,
   {
@@ -281,6 +287,7 @@ function transferServices(
   const local = { clock, socketPath: paths.nbdSocket, selfId: () => peer.peerId }
   const transfers = new Transfers(cluster, { ...local, random: systemRandom, volumes })
   const secrets = new Secrets(cluster, paths)
+  const tunnels = tunnelsOf(init)
   const availableBytes = async (policy: string) => (await capacity.ofPolicy(policy)).available
   const context = {
     ...local,
@@ -289,6 +296,7 @@ function transferServices(
     history,
     snapshots,
     sessions: transfers.sessions,
+    withSocketOf: tunnels.withSocketOf.bind(tunnels),
     availableBytes,
     dumpCluster: init.dumpCluster,
     restoreCluster: init.restoreCluster,
@@ -404,7 +412,8 @@ function diskServices(init: ServicesInit, health: DiskHealthMonitor) {
 }
 
 /** Creates the services that authenticate and record requests. */
-function accessServices({ cluster, config, paths, self, peer, clock, loops }: ServicesInit) {
+function accessServices(init: ServicesInit) {
+  const { cluster, config, paths, self, peer, clock, loops } = init
   const selfId = () => peer.peerId
   const users = new LocalUsers()
   const tokens = new ApiTokens(cluster)
@@ -433,6 +442,7 @@ function accessServices({ cluster, config, paths, self, peer, clock, loops }: Se
       names: () => apiNames(config),
       certFile: config['api.cert_file'],
       keyFile: config['api.key_file'],
+      onTunnel: (request, socket) => void tunnelsOf(init).accept(request, socket),
     }),
   }
 }

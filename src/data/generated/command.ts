@@ -21,6 +21,7 @@ import type {
   ExportEndpoint,
   ExportOwner,
   FailureDomain,
+  FillWriter,
   GrantRecord,
   GrantScope,
   HeadEpoch,
@@ -2059,6 +2060,13 @@ export type LayerReport =
       /** The top layer, which differs between the two. */
       top: LayerId
     }
+  | {
+      kind: 'wanted'
+      /** The first of those bytes. */
+      offset: number
+      /** Their number. */
+      length: number
+    }
 
 /** A change of one side of a mirror. `revision` identifies an attempt to receive. */
 export type MirrorStep =
@@ -2616,6 +2624,34 @@ export type RestoreStep =
       /** The ID of the attempt that reports, which must still own the volume's export. */
       transfer: string
     }
+  | {
+      step: 'serve'
+      /** Whether only the ranges that clients ask for are fetched. */
+      is_on_demand: boolean
+      /** Whether damaged objects are skipped. */
+      skips_damage: boolean
+    }
+  | {
+      step: 'claim'
+      /** The new attempt. */
+      writer: FillWriter
+      /** Whether what earlier attempts have written counts as lost, as far as no client may have used it. */
+      restarts: boolean
+    }
+  | {
+      step: 'fill'
+      /** The ID of the attempt that reports. */
+      transfer: string
+      /** The position from which the ranges that are still missing are restored. */
+      position: [number, number]
+      /** All ranges that have been skipped. */
+      skipped: Array<[number, number]>
+      /** Ranges that are complete, and belong to the clients from now on. */
+      present: Array<[number, number]>
+      /** Ranges that this attempt cannot restore. */
+      damaged: Array<[number, number]>
+    }
+  | { step: 'finish' }
 
 /** The reason for a step of the cluster time, which decides the deadlines that move with it. */
 export type StepKind = 'outage' | 'accept' | 'correct'

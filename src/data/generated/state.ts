@@ -795,6 +795,32 @@ export type FencedAttachment = {
   generation: number
 }
 
+/** The ranges of a volume that its restore has yet to write. All ranges are (offset, length) in bytes. */
+export type FillRecord = {
+  /** The ascending ranges that only the restore may write, and that no client may use. */
+  missing: Array<[number, number]>
+  /** Those of the missing ranges that the present attempt cannot restore. Requests for them fail. */
+  damaged: Array<[number, number]>
+  /** The ranges for which clients wait, oldest first. */
+  wanted: Array<[number, number]>
+  /** The newest attempt of the restore. */
+  writer: FillWriter | null
+  /** Whether the restore fetches only what clients ask for. */
+  is_on_demand: boolean
+  /** Whether a client has attached the volume. From then on, nothing undoes the restore. */
+  is_used: boolean
+  /** The incarnation of the cluster in which the operator has last asked for the restore. */
+  incarnation: number
+}
+
+/** One attempt of a restore. */
+export type FillWriter = {
+  /** The peer that runs it, and that runs the head while the volume is detached. */
+  peer: PeerId
+  /** The random ID of the attempt. */
+  transfer: string
+}
+
 /** A server that needs an exclusive volume, and runs on one of several peers at a time. */
 export type FloatingService = {
   /** The ID of the service, which is allocated from the same counter as those of exports. */
@@ -1503,7 +1529,7 @@ export type ReservationPlan = {
 
 /** A backup that is being restored into a new volume. */
 export type RestoreJobRecord = {
-  /** The volume. It cannot be used until the restore is done. */
+  /** The volume. Unless it has a `fill`, it cannot be used until the restore is done. */
   volume: VolumeId
   /** The backup that is being restored. */
   source: RestoreSource
@@ -1995,8 +2021,10 @@ export type VolumeRecord = {
   keeps_snapshots: boolean
   /** Whether its reads use the cache of the peer that runs its head. */
   is_cached: boolean
-  /** Set if the volume is a clone that is purged automatically. */
+  /** Set if the volume is a clone, or a restore on demand, that is purged automatically. */
   expiry?: Expiry | null
+  /** What the volume still lacks, while it serves clients during its restore. */
+  fill?: FillRecord | null
 }
 
 /** The life cycle state of a volume. */

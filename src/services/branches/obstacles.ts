@@ -83,7 +83,7 @@ function checkDiscardable(state: ClusterState, clone: VolumeRecord, discard: Dis
     throw new ShoalError('busy', `${name} belongs to mirror ${mirror.name}`, {
       next: `shoal mirror delete ${mirror.name}`,
     })
-  if (incompleteIn(state)(clone))
+  if (incompleteIn(state)(clone) && !clone.fill?.is_on_demand)
     throw new ShoalError('busy', `${name} is still being filled`, { next: 'shoal task list' })
   const snapshots = snapshotsOf(clone)
   if (snapshots.length === 0) return

@@ -20,7 +20,7 @@ import {
 import { sharesOf } from '../../state/exports/shares.ts'
 import { currentWorkload, isShare } from '../../state/exports/workloads.ts'
 import { volumeWithId } from '../../state/lookups.ts'
-import { reservedVolumes } from '../../state/sites.ts'
+import { withheldVolumes } from '../../state/sites.ts'
 import { isApplied, reportCommand } from './changes.ts'
 import {
   isShareSpec,
@@ -307,7 +307,7 @@ function volumeFacts(
     const volume = volumeWithId(state, id)
     const device = devices.find(one => one.volume_id === id && one.kind !== 'export' && isOurs(one))
     // The attachment of a mirror's secondary belongs to the transfer of a recovery point.
-    const attachment = volume && !reservedVolumes(state).has(id) && attachmentOn(volume, self)
+    const attachment = volume && !withheldVolumes(state).has(id) && attachmentOn(volume, self)
     return { volume, device, attachment }
   })
   const { volume, device, attachment } =

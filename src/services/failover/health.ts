@@ -21,7 +21,7 @@ import {
 import { isShare } from '../../state/exports/workloads.ts'
 import { isTrusted } from '../../state/grants.ts'
 import { volumeWithId } from '../../state/lookups.ts'
-import { reservedVolumes } from '../../state/sites.ts'
+import { withheldVolumes } from '../../state/sites.ts'
 import type { HealthSource } from '../cluster/health-source.ts'
 import { hasOpenPorts } from './source-ports.ts'
 
@@ -31,7 +31,7 @@ export const serviceHealth: HealthSource = ({ state }) => serviceFindings(state)
 /** Returns at most one finding per code, because one failed peer affects all of its services. */
 export function serviceFindings(state: ClusterState): Finding[] {
   // The service of a mirror's secondary must stay disabled.
-  const reserved = reservedVolumes(state)
+  const reserved = withheldVolumes(state)
   const all = allServices(state)
     .filter(service => service.settings.is_enabled || !reserved.has(service.volume))
     .flatMap(service => [

@@ -23,7 +23,7 @@ import {
 import type { Workload } from '../../state/exports/workloads.ts'
 import { currentWorkload } from '../../state/exports/workloads.ts'
 import { volumeWithId } from '../../state/lookups.ts'
-import { reservedVolumes } from '../../state/sites.ts'
+import { withheldVolumes } from '../../state/sites.ts'
 import { assignCommand, superviseCommand } from './changes.ts'
 
 /** What the leader observes. */
@@ -223,7 +223,7 @@ function fenceOverdue(input: FailoverInput, service: Service, volume: number): C
   const held = volumeWithId(state, volume)?.attachments[0]
   if (!held || held.peer === service.owner) return []
   // The attachment of a mirror's secondary belongs to the transfer of a recovery point.
-  if (reservedVolumes(state).has(volume)) return []
+  if (withheldVolumes(state).has(volume)) return []
   const hasSilentServer = silent.has(held.peer) && kindOf(service) !== 'nvme'
   const mayBeStopping = kindOf(service) === 'workload' && peerFault(input, held.peer) === null
   const limitMs = 2 * holdMs + (mayBeStopping ? stopLimitMs(holdMs) : 0)

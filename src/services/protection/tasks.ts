@@ -12,7 +12,12 @@ import {
 } from '../../state/documents/cluster-restore.ts'
 import type { TaskView } from '../tasks/task-view.ts'
 import type { Backups } from './backups/backups.ts'
-import { backupJobViews, restoreView, verifyJobView } from './backups/job-views.ts'
+import {
+  backupJobViews,
+  type RestoreView,
+  restoreView,
+  verifyJobView,
+} from './backups/job-views.ts'
 import { cancelledRebuild } from './backups/restoring/cluster-restore-task.ts'
 import type { ClusterRestores } from './backups/restoring/cluster-restores.ts'
 import type { SiteContext } from './jobs/job.ts'
@@ -120,10 +125,7 @@ export class ProtectionTasks {
       ...restores.filter(isTask).map(job => ({
         view: viewOf('restore', job.volume, `${job.backup} into ${job.volume}`, job),
         cancellation: {
-          effect:
-            job.into === 'new_volume'
-              ? `the incomplete volume ${job.volume} is deleted`
-              : `${job.volume} and the rest of its group keep their earlier content`,
+          effect: effectOfCancelling(job),
           run: () => this.#backups.cancel(job.volume),
         },
       })),
@@ -143,6 +145,13 @@ export class ProtectionTasks {
       })),
     ]
   }
+}
+
+function effectOfCancelling({ volume, into, has_clients }: RestoreView): string {
+  if (has_clients) return `${volume} has been used, so it stays, and fetches only what is used`
+  return into === 'new_volume'
+    ? `the incomplete volume ${volume} is deleted`
+    : `${volume} and the rest of its group keep their earlier content`
 }
 
 /**

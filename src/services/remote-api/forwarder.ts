@@ -5,6 +5,7 @@
 
 import { once } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
+import type { Duplex } from 'node:stream'
 import { json } from 'node:stream/consumers'
 import { connect, type TLSSocket } from 'node:tls'
 import { fromProblem, type Problem, repeatAdvised, ShoalError } from '../../common/errors.ts'
@@ -58,6 +59,54 @@ export class Forwarder {
    *   `timeout` if it was sent but no response arrived; `refused` if either peer is a restricted client.
    */
   async send(name: string, forwarded: ForwardedRequest): Promise<IncomingMessage | null> {
+    const { method, url: path, body, caller, signal } = forwarded
+    const { token, role, user, prefix, tokenHash, ancestor, project } = caller
+    const opened = await this.#open(name, [token, role, user, prefix, tokenHash, ancestor, project])
+    if (!opened) return null
+    const { socket, authorization } = opened
+    const content = body && {
+      'content-type': 'application/json',
+      'content-length': Buffer.byteLength(body),
+    }
+    const headers = { ...forwarded.headers, authorization, host: peerServerName, ...content }
+    return new Promise((resolve, reject) => {
+      request({ createConnection: () => socket, method, path, headers, signal }, resolve)
+        .on('error', error => reject(connectionLost(name, error)))
+        .end(body)
+    })
+  }
+
+  /**
+   * Sends a CONNECT request for `target` to the other peer called `name`, and returns the tunnel.
+   * @throws As `send`; ShoalError `refused` if that peer opens none.
+   */
+  async connect(name: string, target: string): Promise<Duplex> {
+    const opened = await this.#open(name, [null, 'admin', 'daemon', null, null, null])
+    const { socket, authorization } = opened!
+    const headers = { authorization, host: peerServerName }
+    const sent = request({
+      createConnection: () => socket,
+      method: 'CONNECT',
+      path: target,
+      headers,
+    })
+    const answer = once(sent.end(), 'connect', { signal: AbortSignal.timeout(connectMs) })
+    const [response, , first] = await answer.catch(error => {
+      socket.destroy()
+      throw connectionLost(name, error)
+    })
+    if (response.statusCode === 200) {
+      socket.unshift(first)
+      return socket.setNoDelay()
+    }
+    socket.destroy()
+    throw new ShoalError('refused', `peer ${name} does not accept this peer as a member`, {
+      next: 'shoal peer list',
+    })
+  }
+
+  /** Connects to the peer called `name`, and signs the `fields` of a caller. Returns null for this peer. */
+  async #open(name: string, fields: unknown[]) {
     const state = await this.#cluster.state()
     const target = findTarget(state, name)
     if (target === this.#self.id()) return null
@@ -71,22 +120,10 @@ export class Forwarder {
     const endpoint = state.api_endpoints.find(one => one.peer === target)
     if (!identity || !endpoint) throw notServing(name)
     const socket = await connectToAny(name, endpoint.request)
-    const { method, url: path, body, caller, signal } = forwarded
-    const { token, role, user, prefix, tokenHash, ancestor, project } = caller
-    const fields = [token, role, user, prefix, tokenHash, ancestor, project]
     const claim = Buffer.from(JSON.stringify(fields)).toString('base64url')
     const signature = Buffer.from(signerOf(identity.seed)(signedBytes(socket, claim)))
     const authorization = `Peer ${this.#self.id()}.${claim}.${signature.toString('base64url')}`
-    const content = body && {
-      'content-type': 'application/json',
-      'content-length': Buffer.byteLength(body),
-    }
-    const headers = { ...forwarded.headers, authorization, host: peerServerName, ...content }
-    return new Promise((resolve, reject) => {
-      request({ createConnection: () => socket, method, path, headers, signal }, resolve)
-        .on('error', error => reject(connectionLost(name, error)))
-        .end(body)
-    })
+    return { socket, authorization }
   }
 
   /**

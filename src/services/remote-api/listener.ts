@@ -2,10 +2,10 @@
 // hold before they authenticate, so that they cannot exhaust the daemon's memory or descriptors.
 
 import { once } from 'node:events'
-import type { RequestListener } from 'node:http'
+import type { IncomingMessage, RequestListener } from 'node:http'
 import { createServer, type Server } from 'node:https'
 import type { Socket } from 'node:net'
-import { createSecureContext, type SecureContext } from 'node:tls'
+import { createSecureContext, type SecureContext, type TLSSocket } from 'node:tls'
 import { BodyDeadline } from '../../common/body-deadline.ts'
 import { systemClock } from '../../common/clock.ts'
 import type { HostPort } from '../../common/host-port.ts'
@@ -22,6 +22,9 @@ export const peerServerName = 'peer.shoal.invalid'
 
 /** Takes over the socket of a data channel, which is served with the credentials for peers. */
 export type ChannelHandler = (socket: Socket, credentials: Credentials) => void
+
+/** Takes over the socket of a CONNECT request, which it must authenticate. */
+export type TunnelHandler = (request: IncomingMessage, socket: TLSSocket) => void
 
 /** The first byte of a data channel (docs/internals/formats/backup.md). */
 const channelGreeting = 0xd5
@@ -77,6 +80,11 @@ export class TlsListener {
     this.#server.on('clientError', answerUnparsable)
     // An error of accept(2), such as a lack of descriptors, must not end the process.
     this.#server.on('error', () => undefined)
+  }
+
+  /** Passes the CONNECT requests to `handler`. Without one, their connections are closed. */
+  acceptTunnels(handler: TunnelHandler): void {
+    this.#server.on('connect', (request, socket) => handler(request, socket as TLSSocket))
   }
 
   /** The port that is being served, or null if the listener is closed. */

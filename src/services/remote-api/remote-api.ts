@@ -25,7 +25,12 @@ import { ownCertificateEnds } from '../../state/documents/certificate-ends.ts'
 import { exportHosts } from '../../state/exports/tls-exports.ts'
 import { isRestricted } from '../../state/grants.ts'
 import { certificateTime, issueCertificates } from './issuance.ts'
-import { type ChannelHandler, type Credentials, TlsListener } from './listener.ts'
+import {
+  type ChannelHandler,
+  type Credentials,
+  TlsListener,
+  type TunnelHandler,
+} from './listener.ts'
 import type { RemoteApiSchema } from './schemas.ts'
 import { deriveTlsKey, encodePublicKey } from './tls-keys.ts'
 
@@ -42,6 +47,7 @@ export interface RemoteApiInit {
   /** The paths of the operator's own certificate chain and key, if there are any. */
   certFile: string | null
   keyFile: string | null
+  onTunnel?: TunnelHandler
 }
 
 /** The state of this peer's remote API. */
@@ -84,7 +90,8 @@ export class RemoteApi {
   /** Begins to pass remote requests to `handler`, which must authenticate them. */
   start(handler: RequestListener, log: Log, onChannel?: ChannelHandler): void {
     this.#running = { listener: new TlsListener(handler, undefined, onChannel), log }
-    const { loops } = this.#init
+    const { loops, onTunnel } = this.#init
+    if (onTunnel) this.#running.listener.acceptTunnels(onTunnel)
     const loop = loops.create({
       task: 'update the remote API',
       pass: async () => ((await this.#update()) ? refreshMs : retryMs),

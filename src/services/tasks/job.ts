@@ -20,7 +20,16 @@ export interface Job {
   id: string
   /** The ID of the task whose step it is a part of. */
   task?: string | undefined
-  kind: 'step' | 'mirror' | 'backup' | 'restore' | 'verify' | 'upkeep' | 'cleanup' | 'rebuild'
+  kind:
+    | 'step'
+    | 'mirror'
+    | 'backup'
+    | 'restore'
+    | 'fetch'
+    | 'verify'
+    | 'upkeep'
+    | 'cleanup'
+    | 'rebuild'
   /**
    * The backup target or the remote cluster that the job talks to. Each has its own limit of
    * running jobs, because it may hang.

@@ -24,6 +24,11 @@ const passGapMs = { steps: 50, others: 200, max: 60_000 }
 const quickBackoff = new Backoff(1_000, 30_000)
 /** It grows to minutes, because each attempt may transfer a part, which a provider charges for. */
 const targetBackoff = new Backoff(1_000, 300_000)
+const backoffs: Partial<Record<Job['kind'], Backoff>> = {
+  step: quickBackoff,
+  mirror: quickBackoff,
+  fetch: new Backoff(500, 10_000),
+}
 
 /** Dependencies of `TaskRunner`. */
 export interface TaskRunnerInit extends Omit<StepContext, 'isStopped'> {
@@ -187,7 +192,7 @@ export class TaskRunner {
   #backoffLeftMs({ id, kind, status }: Job): number {
     const failure = this.#failures.get(id)
     if (!failure) return 0
-    const backoff = kind === 'step' || kind === 'mirror' ? quickBackoff : targetBackoff
+    const backoff = backoffs[kind] ?? targetBackoff
     const delayMs = backoff.delayMs(status?.error === null ? 1 : failure.count)
     return failure.atMs + delayMs - this.#context.clock.monotonicMs()
   }

@@ -12,6 +12,8 @@ const turnsMax = {
   mirror: 16,
   backup: 4,
   restore: 4,
+  // Clients wait for these restores.
+  fetch: Infinity,
   verify: 1,
   upkeep: 1,
   cleanup: 1,

@@ -30,7 +30,7 @@ export function planExpiry(
 ): Command[] {
   const { id, name, parent, expiry } = volume
   if (keepMs === null) return expiry ? [expiryCommand(state, id, null)] : []
-  if (!parent && !expiry)
+  if (!parent && !expiry && !volume.fill?.is_on_demand)
     throw new ShoalError('usage', `${name} is not a clone, and so cannot expire`, {
       next: `to keep its snapshots for a time: shoal schedule add --help`,
     })

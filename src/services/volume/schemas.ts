@@ -301,7 +301,7 @@ export const VolumeSchema = Model('Volume', {
     ],
     {
       description:
-        'an incomplete volume is still being filled by an import, a stream, a restore or a new mirror; a deleted volume is in the recycle bin; a retained one was purged, but clones depend on its snapshots; a restricted client knows no state',
+        'an incomplete volume is still being filled by an import, a stream, a restore or a new mirror, and only during a restore can it be used; a deleted volume is in the recycle bin; a retained one was purged, but clones depend on its snapshots; a restricted client knows no state',
     },
   ),
   /**

@@ -123,7 +123,7 @@ function findHolder(state: ClusterState, volume: VolumeRecord, peer?: number): H
 /** Returns how to end the transfer that holds a volume. It may belong to a restore, an import or a backup. */
 function endTransferAdvice(state: ClusterState, held: VolumeRecord): string {
   const { id, name, parent, reader } = held
-  if (state.sites.restores.some(one => one.volume === id && !one.is_done))
+  if (state.sites.restores.some(one => one.volume === id && !one.is_done) && !held.fill)
     return `wait for the restore, or abandon it: shoal backup cancel ${name}`
   if (reader === null || !parent) return importAdvice(held) ?? transferAdvice
   for (const { volume, current } of state.sites.backups) {

@@ -1,4 +1,4 @@
-// A cluster of one peer with a real MinIO, for the tests and the benchmark that count requests and bytes.
+// A cluster with a real MinIO, for the tests and the benchmark that count requests and bytes.
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { goldenKey } from '../fixtures/golden-backups.ts'
@@ -13,8 +13,8 @@ export class BucketSite extends Site {
   readonly store = new MinioServer()
   readonly proxy = new CountingProxy(this.store)
 
-  async start(diskSize = '512MiB'): Promise<void> {
-    await this.up('--peers', '1', '--disk-size', diskSize, '--no-volume')
+  async start(diskSize = '512MiB', peers = 1): Promise<void> {
+    await this.up('--peers', `${peers}`, '--disk-size', diskSize, '--no-volume')
     await this.store.start(join(this.dir, 'minio'))
     await this.proxy.start()
     writeFileSync(join(this.dir, 'credentials'), s3AccountFile, { mode: 0o600 })

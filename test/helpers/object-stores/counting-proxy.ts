@@ -6,6 +6,7 @@ import { createServer, type IncomingMessage, type ServerResponse } from 'node:ht
 import { Agent, request } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { pipeline } from 'node:stream'
+import { sleep } from '../sleep.ts'
 import type { ObjectStore } from './object-store.ts'
 
 /** What has passed the proxy. Each request is its method, its path and its query. */
@@ -18,9 +19,13 @@ export interface Traffic {
 export class CountingProxy {
   /** Decides about each request. One for which it returns false is denied. */
   admits: (request: string) => boolean | Promise<boolean> = () => true
+  /** The rate that all downloads share. */
+  bytesPerSecond = Infinity
   readonly #store: ObjectStore
   readonly #server = createServer((incoming, response) => void this.#forward(incoming, response))
   #agent: Agent | undefined
+  /** The time at which the link has carried all that it has been given. */
+  #busyUntilMs = 0
   #traffic: Traffic = { requests: [], downloadedBytes: 0 }
 
   /** `store` must serve HTTPS. */
@@ -63,11 +68,24 @@ export class CountingProxy {
       // The client has given up on a request that was delayed.
       if (response.destroyed) return void reply.destroy()
       response.writeHead(reply.statusCode!, reply.headers)
-      reply.on('data', (chunk: Buffer) => {
-        this.#traffic.downloadedBytes += chunk.length
-      })
-      pipeline(reply, response, () => undefined)
+      pipeline(
+        reply,
+        chunks => this.#carry(chunks),
+        response,
+        () => undefined,
+      )
     })
     pipeline(incoming, outgoing, error => error && response.destroy())
+  }
+
+  async *#carry(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+    for await (const chunk of chunks) {
+      const nowMs = performance.now()
+      const takesMs = (1_000 * chunk.length) / this.bytesPerSecond
+      this.#busyUntilMs = Math.max(this.#busyUntilMs, nowMs) + takesMs
+      if (this.#busyUntilMs > nowMs + 5) await sleep(this.#busyUntilMs - nowMs)
+      this.#traffic.downloadedBytes += chunk.length
+      yield chunk
+    }
   }
 }

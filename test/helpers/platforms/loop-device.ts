@@ -27,6 +27,8 @@ const setLimit = `open(my $d, '<', $ARGV[0]) or die $!; my $s = "\\0" x 232; ioc
 /** A loop device whose requests go to one export. After the export has ended, they fail with EIO. */
 export class LoopDevice {
   path = ''
+  /** Is told of each request, with its data, and of its reply. That is null if the connection has ended. */
+  observe: (request: Buffer[], reply: Buffer | null) => void = () => undefined
   readonly #dir: string
   readonly #uri: URL
   #relay: Server | undefined
@@ -110,8 +112,11 @@ export class LoopDevice {
       const [command, length] = [header.readUInt16BE(6), header.readUInt32BE(24)]
       if (command === commands.disconnect) return
       const payload = command === commands.write ? [await take(client, length)] : []
-      const reply = this.#forward([header, ...payload], command === commands.read ? length : 0)
-      client.write(await reply.catch(() => Buffer.concat([eio, header.subarray(8, 16)])))
+      const request = [header, ...payload]
+      const replyBytes = command === commands.read ? length : 0
+      const reply = await this.#forward(request, replyBytes).catch(() => null)
+      this.observe(request, reply)
+      client.write(reply ?? Buffer.concat([eio, header.subarray(8, 16)]))
     }
   }
 

@@ -170,12 +170,14 @@ export class Cluster {
 }
 
 /** Returns the volumes whose restores a commit has completed, with the ranges that each lacks. */
-export function completedRestores({ commands }: Commit) {
-  return commands.flatMap(one =>
-    one.type === 'change_restore' && one.change.step === 'advance' && one.change.is_done
-      ? [{ id: one.volume, missing: one.change.missing }]
-      : [],
-  )
+export function completedRestores({ commands, before }: Commit) {
+  return commands.flatMap(one => {
+    if (one.type !== 'change_restore') return []
+    const { volume: id, change } = one
+    if (change.step === 'finish')
+      return { id, missing: before.sites.restores.find(job => job.volume === id)!.missing }
+    return change.step === 'advance' && change.is_done ? { id, missing: change.missing } : []
+  })
 }
 
 function foundingState(name: string, number: number, nowMs: number, servesMirrors: boolean) {

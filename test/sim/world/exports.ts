@@ -1,5 +1,6 @@
 // The NBD exports through which transfers read and write volumes. A connection belongs to one export
-// record, so a fence or a rollback in the cluster state ends it, as it does in the data process.
+// record or to one attempt of a restore, so a fence or a rollback in the cluster state ends it, as it does
+// in the data process.
 import type { ErrorCode } from '../../../src/common/errors.ts'
 import type { VolumeRecord } from '../../../src/data/state.ts'
 import type { ByteRange, TransferExport } from '../../../src/native.ts'
@@ -26,11 +27,18 @@ export function orFailure<T>(work: () => Promise<T>): Promise<T | Failure> {
 /** A connection to an export of the local peer. All its methods throw `IoError` once that has ended. */
 export class Connection {
   readonly #process: ControlProcess
-  readonly #export: number
+  readonly #export: number | undefined
+  /** The ID of the volume and the attempt, for the export of a restore. */
+  readonly #fill: [volume: number, transfer: string] | undefined
 
   constructor(process: ControlProcess, { name }: TransferExport) {
     this.#process = process
     const { state } = process.peer.cluster
+    const [, filled, transfer] = /^restore\/(\d+)\/(\w+)$/.exec(name) ?? []
+    if (transfer) {
+      this.#fill = [Number(filled), transfer]
+      return
+    }
     const id = Number(name.split('~').at(-1))
     const served = name.includes('@')
       ? state.readers.filter(one => one.parent?.snapshot === id).map(one => one.id)
@@ -64,6 +72,9 @@ export class Connection {
   write(index: number, value: number): void {
     const volume = this.#volume()
     if (volume.reader !== null) throw new IoError('the export is read-only')
+    const missing = volume.fill?.missing.map(([start, length]) => ({ start, end: start + length }))
+    if (isWithin(index, missing ?? []) !== (this.#fill !== undefined))
+      throw new IoError('the range belongs to the other side of a restore')
     this.#process.peer.cluster.storage.write(volume, index, value)
   }
 
@@ -79,9 +90,10 @@ export class Connection {
   #volume(): VolumeRecord {
     const { peer } = this.#process
     const { exports, volumes, readers } = peer.cluster.state
-    const id = exports.find(one => one.id === this.#export)?.volume
+    const [id, transfer] = this.#fill ?? [exports.find(one => one.id === this.#export)?.volume]
     const volume = [...volumes, ...readers].find(one => one.id === id)
-    if (!volume) throw new IoError('the export has ended')
+    if (!volume || (transfer && transfer !== volume.fill?.writer?.transfer))
+      throw new IoError('the export has ended')
     if (!peer.cluster.reaches(peer)) throw new IoError('the volume cannot reach its replicas')
     const owner = volumes.find(one => one.id === (volume.parent?.volume ?? volume.id))!
     if (peer.cluster.hasLostRanges(owner) || peer.cluster.isCorrupt(volume))

@@ -82,8 +82,8 @@ export class SimTransfer implements JobTransfer {
     })
   }
 
-  readThrough(source: TransferExport) {
-    return this.measure(source, null, 0)
+  readThrough(source: TransferExport, { start }: ByteRange) {
+    return this.measure(source, null, start)
   }
 
   clear(target: TransferExport, within: ByteRange[]) {

@@ -1,11 +1,12 @@
 // Stops the control process of a restore at each of its moments, until another peer has finished the restore
-// and a client uses the volume. The old attempt must then write nothing.
+// and a client uses the volume. The old attempt must then write nothing. The restore begins at level 5,
+// because any later one writes through the head, which fences it.
 
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { activateMutant } from '../../../src/common/mutants.ts'
 import { leaseMs } from '../../../src/services/tasks/leases.ts'
-import { simulate } from '../../sim/site.ts'
+import { simulate, useLevel5 } from '../../sim/site.ts'
 import { simulatedScenarios } from '../../sim/task-scenarios.ts'
 import { volumeBlocks } from '../../sim/world/storage.ts'
 
@@ -17,9 +18,14 @@ async function hangAfter(delayMs: number): Promise<boolean> {
   let hasHung = false
   await simulate(async site => {
     const { cluster, world } = site
+    const { level } = cluster.state
+    await useLevel5(site)
     void (await simulatedScenarios['restore of a volume']!(site)).start()
     while (cluster.state.exports.length === 0) await world.outside.sleep(1)
     const [opened] = cluster.state.exports
+    // Only at level 6 does another peer take the restore over.
+    cluster.state = { ...cluster.state, level }
+    cluster.commitTime()
     await world.outside.sleep(delayMs)
     if (cluster.state.sites.restores.length === 0) return
     hasHung = true

@@ -29,6 +29,8 @@ pub struct Changes {
     client: Client,
     /// The first byte that has not been queried.
     offset: u64,
+    /// The byte at which the list ends.
+    end: u64,
     window: u64,
     /// A range of this length is returned without waiting for its continuation.
     long_bytes: u64,
@@ -46,6 +48,7 @@ impl Changes {
     ) -> Result<Self, ClientError> {
         let client = job.open(export, base)?;
         Ok(Self {
+            end: client.size(),
             client,
             offset,
             window: WINDOW_BYTES_MIN,
@@ -59,9 +62,14 @@ impl Changes {
         Self { long_bytes: WINDOW_BYTES_MIN, ..self }
     }
 
+    /// Ends the list at the byte `end`.
+    pub(crate) fn until(self, end: u64) -> Self {
+        Self { end: self.end.min(end), ..self }
+    }
+
     fn query(&mut self) -> Result<(), ClientError> {
         let start = self.offset;
-        let length = self.window.min(self.client.size() - self.offset);
+        let length = self.window.min(self.end - self.offset);
         for (length, difference) in self.client.differences(start, length as u32)? {
             let offset = self.offset;
             let is_zero = difference == Difference::Zeros;
@@ -84,7 +92,7 @@ impl Iterator for Changes {
 
     fn next(&mut self) -> Option<Self::Item> {
         // A range that ends where the last query ended may continue in the next one.
-        while self.offset < self.client.size()
+        while self.offset < self.end
             && self.found.front().is_none_or(|first| {
                 first.offset + first.length == self.offset && first.length < self.long_bytes
             })

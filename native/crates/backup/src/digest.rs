@@ -1,10 +1,12 @@
 //! Computes the digest of a snapshot's content (docs/internals/formats/backup.md). The digest does
 //! not depend on which blocks are allocated, nor on the layers that hold them.
 
+use std::ops::Range;
+
 use aws_lc_rs::digest::{Context, SHA256};
 
 use crate::changed_data::ChangedData;
-use crate::{Error, Export, Job, Totals};
+use crate::{Changes, Error, Export, Job, Totals};
 
 const BLOCK_BYTES: usize = 4096;
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
@@ -31,12 +33,13 @@ pub fn digest(job: &Job, export: &Export, coverage: Coverage) -> Result<[u8; 32]
     Ok(finish(hasher.sha256))
 }
 
-/// Reads all data of `export`, to find out whether it can be read. Progress counts the bytes of data.
+/// Reads the data of `export` within `range`, to find out whether it can be read. Progress counts the bytes of data.
 ///
 /// # Errors
 /// [`Error::Export`] if it cannot, or the job was cancelled.
-pub fn read_through(job: &Job, export: &Export) -> Result<Totals, Error> {
-    let changed = ChangedData::open(job, export, None, 0)?;
+pub fn read_through(job: &Job, export: &Export, range: Range<u64>) -> Result<Totals, Error> {
+    let listed = Changes::open(job, export, None, range.start)?.until(range.end);
+    let changed = ChangedData::listed(job, export, range, listed.collect::<Result<_, _>>()?)?;
     let totals = changed.totals();
     changed.for_each(|_, _| Ok(()))?;
     Ok(totals)

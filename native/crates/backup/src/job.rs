@@ -89,6 +89,11 @@ impl Job {
         self.cancelled.notify_all();
     }
 
+    /// Lets the connections of the transfers that have ended close, so that the job can be used again.
+    pub fn release_connections(&self) {
+        self.state().sockets.clear();
+    }
+
     pub(crate) fn set_progress(&self, done: u64, total: u64) {
         self.state().progress = (done, total);
     }

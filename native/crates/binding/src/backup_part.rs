@@ -44,7 +44,13 @@ impl BackupPart {
         within: Vec<ByteRange>,
     ) -> Result<Either<StreamTotals, TransferFailure>> {
         let (content, within) = (self.content()?, ranges_of(&within));
-        run(&self.job, move |job| Ok(content.write(job, &export.into(), &within)?.into())).await
+        run(&self.job, move |job| {
+            let totals = content.write(job, &export.into(), &within)?;
+            // A restore may write from one part again and again.
+            job.release_connections();
+            Ok(totals.into())
+        })
+        .await
     }
 
     /// Makes a running `write` fail, and frees the content.

@@ -220,13 +220,19 @@ impl Transfer {
             .await
     }
 
-    /// Reads all data of the export; see [`shoal_backup::read_through`].
+    /// Reads the data of the export within a range; see [`shoal_backup::read_through`].
     #[napi]
     pub async fn read_through(
         &self,
         export: TransferExport,
+        within: ByteRange,
     ) -> Result<Either<StreamTotals, TransferFailure>> {
-        run(&self.job, move |job| Ok(shoal_backup::read_through(job, &export.into())?.into())).await
+        let range = within.start as u64..within.end as u64;
+        run(
+            &self.job,
+            move |job| Ok(shoal_backup::read_through(job, &export.into(), range)?.into()),
+        )
+        .await
     }
 
     /// Copies ranges of the raw image on `fd`; see [`shoal_backup::copy_ranges`].

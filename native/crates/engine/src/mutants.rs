@@ -729,4 +729,24 @@ pub enum Mutant {
     /// A gateway without a lease closes its iSCSI sessions, although its probe reads of the volume
     /// complete (rule G17).
     ServedProbeIgnored,
+    /// A client reads a range that a restore has not written yet (rule P1).
+    MissingRangeRead,
+    /// A client writes a range that a restore has yet to write (rule P1).
+    MissingRangeWritten,
+    /// A head accepts the writes of an earlier attempt of a restore (rule P2).
+    SupersededFillAccepted,
+    /// A head lets a restore write a range that belongs to the clients (rule P2).
+    PresentRangeFilled,
+    /// A head accepts the writes of a restore before it has a current chain (rule P2).
+    FillBeforeGrant,
+    /// A block status shows a range that has not been restored yet as a hole (rule P3).
+    MissingRangeIsHole,
+    /// A request overtakes an overlapping one that waits for a restore (rule P4).
+    WaitingRequestOvertaken,
+    /// A request overtakes a write of a restore that is still in flight (rule P4).
+    FillOvertaken,
+    /// A cancellation undoes a restore whose volume a client has used (rule P5).
+    UsedRestoreUndone,
+    /// A restore with clients continues from a recovered cluster state (rule P6).
+    FillContinuesAfterRecovery,
 }

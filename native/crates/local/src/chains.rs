@@ -80,6 +80,7 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
         },
         is_cached: volume.is_cached && volume.reader.is_none(),
         is_thick: volume.is_thick,
+        fill: volume.fill.as_ref().map(|fill| Box::new(fill.order())),
         lost: state.losses().of(volume.lineage),
         key: volume.encryption.layer_key(),
         readable,
@@ -95,10 +96,11 @@ fn cut_order(state: &ClusterState, volume: &Volume) -> Option<CutOrder> {
 }
 
 /// Returns what its project allows a volume. A restore and a mirror have their own limits, and continue
-/// while the project is suspended. No client can use their volumes meanwhile.
+/// while the project is suspended. No client can use their volumes meanwhile, unless the volume has a
+/// `fill`, whose restore bypasses the limits.
 fn rates_of_project(state: &ClusterState, volume: &Volume) -> ProjectRates {
     let rates = project_rates(&volume.name, state);
-    if rates == ProjectRates::default() {
+    if rates == ProjectRates::default() || volume.fill.is_some() {
         return rates;
     }
     let sites = state.sites();

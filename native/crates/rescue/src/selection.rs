@@ -39,7 +39,14 @@ fn of_mirror<'a>(state: &'a ClusterState, volume: &'a Volume) -> Option<Selectio
 
 fn of_restore<'a>(state: &ClusterState, volume: &'a Volume) -> Option<Selection<'a>> {
     let job = state.sites().restores.iter().find(|job| job.volume == volume.id)?;
+    // The restore only waits for the others of its group.
+    if volume.fill.as_ref().is_some_and(|fill| fill.missing.is_empty()) && job.missing.is_empty() {
+        return None;
+    }
+    let is_used = volume.fill.as_ref().is_some_and(|fill| fill.is_used);
     match &job.in_place {
+        // The saved snapshot lacks what clients have written since.
+        Some(_) if is_used => {}
         // Nothing is written before this snapshot has been sealed.
         Some(plan) if !job.is_done => {
             let saved = volume.tree.sealed().find(|one| one.identity == plan.saved.identity);

@@ -120,6 +120,8 @@ pub struct Features {
     pub(crate) shortcuts: bool,
     /// A voter that has lost its log rebuilds it, and votes again.
     pub(crate) rebuilt_logs: bool,
+    /// Volumes are created by restores, which fill them while clients use them.
+    pub(crate) fills: bool,
     /// Members do not verify their replicas after a start (rule 34). This only serves to detect
     /// mutants, because the resync of that rule repairs much of what they leave behind.
     pub(crate) no_verification: bool,
@@ -159,7 +161,7 @@ impl Features {
         WORKLOADS[self.workload].1
     }
 
-    fn additions(&mut self) -> [(&'static str, &mut bool); 25] {
+    fn additions(&mut self) -> [(&'static str, &mut bool); 26] {
         [
             ("calm", &mut self.calm),
             ("liveness", &mut self.liveness),
@@ -186,6 +188,7 @@ impl Features {
             ("lanes", &mut self.lanes),
             ("shortcuts", &mut self.shortcuts),
             ("rebuilt-logs", &mut self.rebuilt_logs),
+            ("fills", &mut self.fills),
         ]
     }
 
@@ -203,7 +206,7 @@ fn percent_in_all(addition: &str, workload: Workload) -> u64 {
         ("virtual-peers", Workload::Shared) => 50,
         ("double-faults", Workload::Plain | Workload::Erasure) => 30,
         ("sites" | "tie-breaker" | "outages" | "virtual-peers" | "double-faults", _) => 0,
-        ("audits" | "block-status" | "zeros" | "restores", _) => 30,
+        ("audits" | "block-status" | "zeros" | "restores" | "fills", _) => 30,
         ("lanes", _) => 50,
         _ => 70,
     }

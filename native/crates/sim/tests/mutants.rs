@@ -330,6 +330,16 @@ const DETECTED_BY_WALK: &[Mutant] = &[
 
 /// Mutants that tests of the engine, the path table, the metadata service or `local` detect.
 const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
+    Mutant::MissingRangeRead,
+    Mutant::MissingRangeWritten,
+    Mutant::SupersededFillAccepted,
+    Mutant::PresentRangeFilled,
+    Mutant::FillBeforeGrant,
+    Mutant::MissingRangeIsHole,
+    Mutant::WaitingRequestOvertaken,
+    Mutant::FillOvertaken,
+    Mutant::UsedRestoreUndone,
+    Mutant::FillContinuesAfterRecovery,
     Mutant::H6AcksAcrossEpochs,
     Mutant::RevisionReadmitsSevered,
     Mutant::RefusedSameDataRepeated,

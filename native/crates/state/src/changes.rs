@@ -140,7 +140,12 @@ impl Command {
                 use LayerReport::*;
                 matches!(
                     report,
-                    Cut { .. } | Held { .. } | Missed { .. } | Merged { .. } | Progress { .. }
+                    Cut { .. }
+                        | Held { .. }
+                        | Missed { .. }
+                        | Merged { .. }
+                        | Progress { .. }
+                        | Wanted { .. }
                 )
             }
             CreateVolume { .. }

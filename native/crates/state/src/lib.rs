@@ -78,6 +78,7 @@ pub use records::event::{Event, Severity};
 pub use records::export::{Endpoint, Export, ExportOwner, Undo};
 pub use records::failed_commands::{CommandFailure, FailedCommand};
 pub use records::faults::{Exclusion, ExclusionCause, Faults, Incident};
+pub use records::fill::{Fill, FillWriter};
 pub use records::grant::{Grant, GrantScope, Rights};
 pub use records::held_names::{HeldName, NameClaim, NameKind};
 pub use records::integrity::{

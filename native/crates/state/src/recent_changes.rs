@@ -213,7 +213,7 @@ fn changed_fields(old: &Volume, new: &Volume) -> Vec<&'static str> {
         name size_bytes block_size policy lineage tree parent reader conversion encryption rekey job
         sweeps schedules state created_ms head generation shared is_handing_over attachments forwarders
         fencing fenced labels limits weight is_thick plan is_compressed pack_requests protected recycled
-        keeps_snapshots is_cached expiry
+        keeps_snapshots is_cached expiry fill
     );
     fields.into_iter().flatten().collect()
 }

@@ -248,6 +248,11 @@ const cancellations = {
     'Cancel the restore of',
     'The volume gets its earlier content back.',
   ],
+  copying: [
+    'Cancel',
+    'Cancel the restore of',
+    'The volume has been used, so it stays. It then fetches from its backup only what is used.',
+  ],
   notice: ['Dismiss', 'Dismiss the warning about', 'The damaged ranges keep older data or zeros.'],
 } as const
 
@@ -287,7 +292,7 @@ export function restoreBackup(backup: Backup, { policies }: Choices): Action {
     label: 'Restore',
     title: `Restore ${backup.name}`,
     role: 'operator',
-    description: 'The new volume cannot be used until the restore is complete.',
+    description: 'The new volume can be used at once, while the restore continues.',
     fields: [
       { name: 'name', label: 'Name of the new volume', isNewVolume: true },
       { name: 'policy', label: 'Policy', options: policies },

@@ -73,8 +73,9 @@ function JobActions({ job, named }: { job: Job; named: NamedSchedule[] }) {
   return <ActionButtons subject={`of ${volume} to ${target}`} actions={offered} />
 }
 
-function cancellationOf({ state, into }: Reply<'backup.restore'>) {
+function cancellationOf({ state, into, has_clients }: Reply<'backup.restore'>) {
   if (state === 'incomplete') return 'notice'
+  if (has_clients) return 'copying'
   return into === 'new_volume' ? 'restore' : 'restore_in_place'
 }
 

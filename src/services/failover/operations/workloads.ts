@@ -28,7 +28,7 @@ import {
 } from '../../../state/exports/workloads.ts'
 import { requireTrusted } from '../../../state/grants.ts'
 import { findVolume } from '../../../state/lookups.ts'
-import { reservedVolumes } from '../../../state/sites.ts'
+import { withheldVolumes } from '../../../state/sites.ts'
 import { findPeer } from '../../cluster/membership/peers.ts'
 import { certifiedAccess, defaultNbdPort } from '../../volume/nbd-exports.ts'
 import { parseFloatingAddress, refuseIfAddressTaken } from './addresses.ts'
@@ -388,7 +388,7 @@ export function refuseIfReserved(
   state: ClusterState,
   { id, name }: { id: number; name: string },
 ): void {
-  if (!reservedVolumes(state).has(id)) return
+  if (!withheldVolumes(state).has(id)) return
   throw new ShoalError('busy', `a mirror or a restore is writing to ${name}`, {
     next: `shoal volume show ${name}`,
   })

@@ -15,7 +15,11 @@ import { type Archive, type Chain, linksOf } from '../backups/format/archive.ts'
 import { type BackupId, fullName, idOf } from '../backups/format/layout.ts'
 import { DamageLog } from '../backups/history/damage.ts'
 import type { BackupSelector } from '../backups/history/selection.ts'
-import { damagedError, describeDamage, refuseWrongContent } from '../backups/restoring/restorer.ts'
+import {
+  damagedError,
+  describeDamage,
+  refuseWrongContent,
+} from '../backups/restoring/restore-steps.ts'
 import type { StoredBackups } from '../backups/stored-backups.ts'
 import type { Targets } from '../backups/targets/targets.ts'
 import type { SiteContext } from '../jobs/job.ts'

@@ -33,7 +33,7 @@ import {
   type VerifyJobView,
   verifyJobView,
 } from './job-views.ts'
-import { abandonRestores, jointRestores } from './restoring/restore-task.ts'
+import { abandonRestores, jointRestores, keepsVolumes } from './restoring/restore-task.ts'
 import { refuseUnfit } from './targets/target-checks.ts'
 import { findTarget } from './targets/target-records.ts'
 import type { Targets } from './targets/targets.ts'
@@ -58,7 +58,7 @@ interface StartedBackup {
 }
 
 /** What `Backups.cancel` has ended. */
-type Cancelled = { cancelled: 'restore' | 'restore_in_place' | 'notice' | 'backup' }
+type Cancelled = { cancelled: 'restore' | 'restore_in_place' | 'copying' | 'notice' | 'backup' }
 
 /** The backup service. Its methods throw `not_found` for an unknown volume or target. */
 export class Backups {
@@ -205,7 +205,8 @@ export class Backups {
       const restore = state.sites.restores.find(one => one.volume === id)
       if (restore && target === undefined) {
         requireRestoresIn(scope, state, jointRestores(state, restore))
-        const kind = restore.in_place ? 'restore_in_place' : 'restore'
+        const undone = restore.in_place ? 'restore_in_place' : 'restore'
+        const kind = keepsVolumes(state, restore) ? 'copying' : undone
         return {
           writes: abandonRestores(state, restore, { state: 'cancelled' }),
           reply: () => ({ cancelled: restore.is_done ? 'notice' : kind }),

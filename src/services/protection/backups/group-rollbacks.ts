@@ -1,6 +1,6 @@
 // Starts the rollback of several volumes to their backups of one instant, all or none
-// (docs/internals/backups.md). Their restores begin in one batch, and `Restorer` ends them in another.
-// Until then, no volume can be used.
+// (docs/internals/backups.md). Their restores begin in one batch, and end in another. In between, each
+// volume has either the content of its backup or no clients.
 
 import { systemRandom } from '../../../common/random.ts'
 import type { CommandOf } from '../../../data/command.ts'
@@ -14,7 +14,9 @@ import type { RestoreView } from './job-views.ts'
 import type { Restores } from './restores.ts'
 import { presentNames } from './restoring/group-members.ts'
 import { planInPlace } from './restoring/in-place.ts'
-import { linkRestore, newRestoreTask } from './restoring/restore-task.ts'
+import { restoreStep } from './restoring/restore-steps.ts'
+import { linkRestore, newRestoreTask, servesClients } from './restoring/restore-task.ts'
+import { untilSaved } from './restoring/serving.ts'
 import type { Targets } from './targets/targets.ts'
 
 /** Each member names the `volume` of a backup, and the volume `name` that gets it. */
@@ -92,19 +94,23 @@ export class GroupRollbacks {
       })
       views.push({ ...checked, snapshot: `${volume.name}@${savedName}` })
     }
+    const volumes = commands.map(one => one.volume)
     const pairs = members.map(({ volume, name }): [string, string] => [volume, name])
     const task = newRestoreTask(pairs, {
       peer: this.#context.selfId()!,
       prefix: common.prefix,
       destinations: [],
     })
-    return cluster.change(state => {
+    await cluster.change(state => {
       const links = commands.map(({ volume }, member) =>
         linkRestore(state, volume, { task: task.id, member }),
       )
-      const writes = [...commands, startTask(state, task), ...links]
-      return { writes, reply: (): RestoreView[] => views.map(one => ({ ...one, task: task.id })) }
+      const serve = { step: 'serve', is_on_demand: false, skips_damage } as const
+      const serving = servesClients(state, task.id) ? volumes.map(id => restoreStep(id, serve)) : []
+      return [...commands, ...serving, startTask(state, task), ...links]
     })
+    await untilSaved(cluster, volumes)
+    return views.map(one => ({ ...one, task: task.id }))
   }
 }
 

@@ -3,6 +3,7 @@
 import { formatDuration } from '../../../common/duration.ts'
 import { type Finding, firstOfEachCode } from '../../../common/finding.ts'
 import { mutant } from '../../../common/mutants.ts'
+import { formatSize } from '../../../common/units.ts'
 import { isOnlyOpened, levelAdvice } from '../../../data/level.ts'
 import type {
   BackupJobRecord,
@@ -24,12 +25,14 @@ import {
   clusterRestoreId,
   unfinishedRestore,
 } from '../../../state/documents/cluster-restore.ts'
+import { fillOf, isInDoubt } from '../../../state/fills.ts'
 import { parentOf } from '../../../state/lookups.ts'
 import { lockInForceMs } from '../../../state/schedules/obligations.ts'
 import { backupSchedulesIn, type NamedSchedule } from '../../../state/schedules/records.ts'
 import { isBackupLate, isVerifyLate, verifyStatus, volumeById } from '../../../state/sites.ts'
 import type { HealthSource } from '../../cluster/health-source.ts'
 import { fullName } from './format/layout.ts'
+import { lengthOf } from './format/ranges.ts'
 import { unencryptedNotices } from './targets/unencrypted-targets.ts'
 
 /** The findings about backups. */
@@ -61,6 +64,7 @@ export function backupFindings(state: ClusterState, nowMs: number, offsetMs = 0)
     ...state.sites.targets.flatMap(target => upkeepFinding(state, target, nowMs + offsetMs) ?? []),
     ...state.sites.verifications.flatMap(job => verifyFinding(state, job, nowMs) ?? []),
     ...restores.flatMap(job => restoreFinding(state, job) ?? []),
+    ...restores.flatMap(job => fillFinding(state, job) ?? []),
   ]
   return firstOfEachCode(all, findingsPerCodeMax)
 }
@@ -270,6 +274,37 @@ function verifyFinding(
     code: 'backup_unverified',
     message: `no verification of the backups in ${target} has been completed for ${age}`,
     next: 'check its progress and its limit: shoal backup status',
+  }
+}
+
+/** Returns the finding for a volume that clients use, or can use for long, before it has all of its data. */
+function fillFinding(state: ClusterState, job: RestoreJobRecord): Finding | undefined {
+  const fill = fillOf(state, job)
+  const { name, recycled } = volumeById(state, job.volume)
+  if (!fill || recycled || !(fill.is_used || fill.is_on_demand)) return undefined
+  const backup = fullName(job.source.target, job.source)
+  const resume = `shoal backup restore ${name} --resume`
+  if (isInDoubt(state, fill)) {
+    return {
+      health: 'warn',
+      code: 'restore_incomplete',
+      message: `the restore of ${name} has stopped, because the recovered cluster may not know of the last writes`,
+      next: `to restore all that it has as missing, which may undo those writes: ${resume}`,
+    }
+  }
+  if (fill.damaged.length > 0) {
+    return {
+      health: 'warn',
+      code: 'restore_incomplete',
+      message: `requests for ${formatSize(lengthOf(fill.damaged))} of ${name} fail, because ${backup} is damaged`,
+      next: `repair the backup, and run: ${resume}; or, to accept older data or zeros there, add --skip-damaged`,
+    }
+  }
+  return {
+    health: 'ok',
+    code: 'restore_serving',
+    message: `${formatSize(lengthOf(fill.missing))} of ${name} depend on ${backup}, and it has no snapshots or backups until they are restored`,
+    next: fill.is_on_demand ? `to restore all of it: ${resume}` : 'shoal backup status',
   }
 }
 

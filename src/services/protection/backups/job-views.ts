@@ -12,26 +12,27 @@ import type {
   VerifyJobRecord,
   VerifySchedule,
 } from '../../../data/state.ts'
+import { peerName } from '../../../data/state.ts'
 import { backupJobs, hasWork, idleJob } from '../../../state/backup-queue.ts'
 import { defaultVerifications } from '../../../state/documents/backup-records.ts'
+import { fillOf } from '../../../state/fills.ts'
 import { allSchedules, backupSchedulesIn } from '../../../state/schedules/records.ts'
 import { shortBackupSchedule } from '../../../state/schedules/short-forms.ts'
 import {
   backupJobId,
   hasUnacceptedGaps,
   reservedVolumes,
-  restoreJobId,
   verifyDueMs,
   verifyJobId,
   verifyStatus,
   volumeById,
 } from '../../../state/sites.ts'
-import { isWaiting, type Placement } from '../../tasks/queues.ts'
+import { isWaiting, type Placement, peerOf } from '../../tasks/queues.ts'
 import { type JobView, jobView } from '../mirrors/mirror-view.ts'
 import { fullName } from './format/layout.ts'
-import type { Range } from './format/ranges.ts'
+import { lengthOf, type Range } from './format/ranges.ts'
 import type { RetentionRules } from './history/retention.ts'
-import { taskOfRestore } from './restoring/restore-task.ts'
+import { keepsVolumes, taskOfRestore } from './restoring/restore-task.ts'
 import { restorePlacement } from './restoring/restorer.ts'
 import { isSuspended, placementOf } from './writing/backup-writer.ts'
 
@@ -85,8 +86,12 @@ export interface RestoreDestination {
 /** A restore. One that is `incomplete` has ended, and has skipped the `missing` ranges. */
 export interface RestoreView extends JobView, RestoreDestination {
   backup: string
-  state: 'waiting' | 'running' | 'failed' | 'incomplete'
+  state: 'waiting' | 'running' | 'on_demand' | 'failed' | 'incomplete'
   missing: { offset: number; length: number }[]
+  /** For a volume that serves clients meanwhile: the bytes of it that still depend on the backup. */
+  unrestored?: number
+  /** For such a volume: whether it has had clients, so that a cancellation does not undo the restore. */
+  has_clients?: boolean
   /** In the reply to its start: what the operator should know about the choice of the backup. */
   warning?: string
   /** The ID of its task. */
@@ -184,20 +189,25 @@ function activityOf(
 /** Presents a restore. */
 export function restoreView(state: ClusterState, job: RestoreJobRecord): RestoreView {
   const task = taskOfRestore(state, job)?.id
+  const fill = fillOf(state, job)
+  const runner = job.is_done ? null : peerOf(state, restorePlacement(state, job))
   return {
     ...(task && { task }),
     ...destinationOf(volumeById(state, job.volume).name, job.in_place),
     backup: fullName(job.source.target, job.source),
     state: restoreStateOf(state, job),
     missing: job.missing.map(rangeView),
-    ...jobView(state, job.is_done ? null : restoreJobId(job), job.status),
+    ...(fill && { unrestored: lengthOf(fill.missing), has_clients: keepsVolumes(state, job) }),
+    ...jobView(state, null, job.status),
+    peer: runner === null ? null : peerName(state, runner),
   }
 }
 
 function restoreStateOf(state: ClusterState, job: RestoreJobRecord): RestoreView['state'] {
   if (job.is_done) return 'incomplete'
   if (job.status.error) return 'failed'
-  return isWaiting(state, restorePlacement(job)) ? 'waiting' : 'running'
+  if (fillOf(state, job)?.is_on_demand) return 'on_demand'
+  return isWaiting(state, restorePlacement(state, job)) ? 'waiting' : 'running'
 }
 
 /** Presents the verification of a target at the cluster time `nowMs`. */

@@ -6,12 +6,14 @@ import { checkNewVolumeName, isSnapshotName } from '../../../common/names.ts'
 import { systemRandom } from '../../../common/random.ts'
 import type { Command, CommandOf } from '../../../data/command.ts'
 import { writeCommands } from '../../../data/documents.ts'
+import { requireLevel } from '../../../data/level.ts'
 import type { ClusterState, RestoreSource } from '../../../data/state.ts'
 import { policyName } from '../../../data/state.ts'
 import { isRehearsing } from '../../../state/documents/cluster-restore.ts'
 import { destinationsOf } from '../../../state/documents/task-destinations.ts'
 import { startTask } from '../../../state/documents/tasks.ts'
 import { newKey } from '../../../state/keys.ts'
+import { expiryCommand } from '../../volume/clone-lifetime.ts'
 import { createVolumes, type VolumeCreation } from '../../volume/settings.ts'
 import { checkSize, choosePolicy, refuseTaken } from '../../volume/volumes.ts'
 import type { SiteContext } from '../jobs/job.ts'
@@ -30,13 +32,19 @@ import type { BackupSelector } from './history/selection.ts'
 import { destinationOf, type RestoreDestination, type RestoreView } from './job-views.ts'
 import { planInPlace } from './restoring/in-place.ts'
 import { refuseOversized } from './restoring/restore-space.ts'
-import { linkRestore, newRestoreTask, type RestoreLink } from './restoring/restore-task.ts'
 import {
   damagedError,
   describeDamage,
   refuseWrongContent,
   restoreStep,
-} from './restoring/restorer.ts'
+} from './restoring/restore-steps.ts'
+import {
+  linkRestore,
+  newRestoreTask,
+  type RestoreLink,
+  servesClients,
+} from './restoring/restore-task.ts'
+import { resumeRestore, untilSaved } from './restoring/serving.ts'
 import type { StoredBackups } from './stored-backups.ts'
 import { findTarget } from './targets/target-records.ts'
 
@@ -52,13 +60,19 @@ export interface NewRestore extends BackupSelector {
   /** Whether the new volume gets the settings, labels and schedules of the original. */
   with_settings?: boolean | undefined
   dry_run?: boolean
+  /** Whether only the ranges that clients use are fetched. Such a restore has no task. */
+  on_demand?: boolean | undefined
+  /** The time after which the new volume of a restore on demand is purged. */
+  keep_ms?: number | undefined
+  /** Whether `name` is the volume of a restore on demand, which is to copy everything from now on. */
+  resume?: boolean | undefined
   /** The place of the restore in the task of its group. By default, it gets a task of its own. */
   link?: RestoreLink
   /** The ID of the task that restores all volumes of a target. */
   parent?: string
 }
 
-/** Returns the writes that make the restore of the volume with this ID part of its task. */
+/** Returns the writes that make the restore of the volume with this ID part of its task, and let it serve. */
 type Linking = (state: ClusterState, volume: number) => Command[]
 
 /** The service that starts restores. */
@@ -72,15 +86,17 @@ export class Restores {
   }
 
   /**
-   * Starts a restore. Its volume, whether new or existing, cannot be used until that is complete.
+   * Starts a restore. Clients can use its volume at once, except below level 6 and for a new snapshot.
    * @throws ShoalError `exists`; `would_lose_data` if objects are missing or a test restore has found wrong
    *   content, unless damage is to be skipped; `no_space`;
    *   `conflict` if no backup is named, and the newest may be that of an unrelated volume;
    *   `refused` if the volume is to be encrypted, and the cluster has no key; the errors of `planInPlace`.
    */
   async start(wanted: NewRestore): Promise<RestoreView> {
-    const { target, skip_damaged } = wanted
+    const { target, skip_damaged, on_demand = false } = wanted
     const state = await this.#context.cluster.state()
+    checkDemand(state, wanted)
+    if (wanted.resume) return resumeRestore(this.#context, wanted)
     const isInPlace = checkDestination(state, wanted)
     const { archive, id, warning } = await this.#stored.choose(wanted)
     if (wanted.rollback && wanted.snapshot === null && wanted.name === wanted.volume)
@@ -94,24 +110,32 @@ export class Restores {
     const { prefix, parent } = wanted
     const destinations = destinationsOf(state, [wanted.name])
     const starter = { peer: this.#context.selfId()!, prefix, parent, destinations }
-    const needsTask = !wanted.link && !wanted.dry_run
+    const needsTask = !wanted.link && !wanted.dry_run && !on_demand
     const task = needsTask ? newRestoreTask([[id.volume, wanted.name]], starter) : undefined
     const link = task ? { task: task.id, member: 0 } : wanted.link
-    const linking: Linking = (now, volume) =>
-      writeCommands(
+    const serve = { step: 'serve', is_on_demand: on_demand, skips_damage: skip_damaged } as const
+    const serves = (now: ClusterState) =>
+      !isSnapshotName(wanted.name) && servesClients(now, link?.task)
+    const linking: Linking = (now, volume) => [
+      ...writeCommands(
         [task ? startTask(now, task) : [], link ? linkRestore(now, volume, link) : []].flat(),
-      )
+      ),
+      ...(serves(now) ? [restoreStep(volume, serve)] : []),
+      ...(wanted.keep_ms === undefined ? [] : [expiryCommand(now, volume, wanted.keep_ms)]),
+    ]
     const destination = await (isInPlace
       ? this.#restoreInPlace(wanted, source, chain, linking)
       : this.#restoreAsNew(wanted, source, chain, linking))
     const idle = { missing: [], peer: null, progress: null, error: null }
     const backup = fullName(target, id)
     const remarks = { ...(warning && { warning }), ...(task && { task: task.id }) }
-    return { ...destination, backup, state: 'running', ...idle, ...remarks }
+    const shown = on_demand ? 'on_demand' : 'running'
+    const fill = serves(state) && { unrestored: chain.size, has_clients: false }
+    return { ...destination, backup, state: shown, ...idle, ...fill, ...remarks }
   }
 
   async #restoreAsNew(
-    { name, policy, encrypt, with_settings, dry_run, prefix = null }: NewRestore,
+    { name, policy, encrypt, with_settings, dry_run, on_demand, prefix = null }: NewRestore,
     source: RestoreSource,
     chain: Chain,
     linking: Linking,
@@ -145,11 +169,12 @@ export class Restores {
     }
     const start = async (origin?: [number, number]) => {
       const links = origin ? chain.links : linksOf(chain)
-      await refuseOversized(
-        this.#context,
-        { ...chain, links },
-        { name, policy: chosen.name, isCompressed },
-      )
+      if (!on_demand)
+        await refuseOversized(
+          this.#context,
+          { ...chain, links },
+          { name, policy: chosen.name, isCompressed },
+        )
       if (dry_run) return
       await this.#startRestore(
         { type: 'start_restore', volume, source, origin },
@@ -170,7 +195,7 @@ export class Restores {
   }
 
   async #restoreInPlace(
-    { name, encrypt, dry_run }: NewRestore,
+    { name, encrypt, dry_run, on_demand }: NewRestore,
     source: RestoreSource,
     chain: Chain,
     linking: Linking,
@@ -183,7 +208,7 @@ export class Restores {
     const { volume, in_place } = planInPlace(state, name, content, now)
     const policy = policyName(state, volume.policy)
     // A thick volume writes into its reservation, which the cluster checks with the first snapshot.
-    if (!volume.is_thick)
+    if (!volume.is_thick && !on_demand)
       await refuseOversized(this.#context, chain, {
         name,
         policy,
@@ -200,6 +225,7 @@ export class Restores {
         } as const
         return [start, ...linking(current, volume.id)]
       })
+    if (!dry_run) await untilSaved(cluster, [volume.id])
     return destinationOf(volume.name, in_place)
   }
 
@@ -240,6 +266,21 @@ export class Restores {
     const cancel = (id: number) => cluster.change(() => restoreStep(id, { step: 'cancel' }))
     await createVolumes(cluster, decide, cancel)
   }
+}
+
+/** @throws ShoalError `usage` or `unsupported` if the restore cannot be on demand, or expire. */
+function checkDemand(state: ClusterState, wanted: NewRestore): void {
+  const { name, on_demand, keep_ms, rollback, resume } = wanted
+  if (keep_ms !== undefined && (!on_demand || rollback))
+    throw new ShoalError('usage', 'only the new volume of a restore on demand can expire', {
+      next: 'add --on-demand and name a new volume, or omit --keep',
+    })
+  if (!on_demand) return
+  if (resume || isSnapshotName(name))
+    throw new ShoalError('usage', `a ${resume ? 'resumed restore' : 'snapshot'} needs all data`, {
+      next: 'omit --on-demand',
+    })
+  requireLevel(state, 6, 'a restore on demand')
 }
 
 /** Returns whether a restore is into an existing volume. */

@@ -74,7 +74,8 @@ export class TargetRestores {
       },
       { title: 'restoring', waitsFor, run: async ({ data }) => refuseErrors(data) },
     ],
-    cancellation: () => 'the volumes that are complete stay, and the others are deleted',
+    cancellation: () =>
+      'the volumes that are complete or have been used stay, and the others are deleted',
     result: remarksOf,
     partialResult: remarksOf,
   }
@@ -206,6 +207,12 @@ function runningRow(state: ClusterState, name: string): VolumeRestore | undefine
   if (!job) return undefined
   const { backup, state: shown, error, task } = restoreView(state, job)
   const row = { volume: name, backup, error: error?.message ?? null, ...(task && { task }) }
+  if (shown === 'on_demand')
+    return {
+      ...row,
+      state: 'failed',
+      error: `to complete it: shoal backup restore ${name} --resume`,
+    }
   return { ...row, state: shown === 'waiting' ? 'running' : shown }
 }
 

@@ -29,6 +29,8 @@ export interface SiteContext {
   snapshots: Snapshots
   /** The path of this peer's NBD socket. */
   socketPath: string
+  /** Runs `work` with the path of a socket that leads to the NBD socket of the peer with this name. */
+  withSocketOf: <T>(peer: string, work: (path: string) => Promise<T>) => Promise<T>
   selfId: () => number | null
   /** Returns the configuration of the cluster as a document for `shoal apply`. Without it, none is saved. */
   dumpCluster?: ((excerpt?: Excerpt) => Promise<object>) | undefined

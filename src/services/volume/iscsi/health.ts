@@ -10,7 +10,7 @@ import {
 import { isPortalUp } from '../../../state/exports/iscsi.ts'
 import { exportedName, type TlsExport, tlsExports } from '../../../state/exports/tls-exports.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
-import { reservedVolumes } from '../../../state/sites.ts'
+import { withheldVolumes } from '../../../state/sites.ts'
 import type { HealthSource } from '../../cluster/health-source.ts'
 import { verifiersOf } from './host-secrets.ts'
 
@@ -23,7 +23,7 @@ export const iscsiHealth: HealthSource = ({ state, nowMs }) => iscsiFindings(sta
  */
 export function iscsiFindings(state: ClusterState, nowMs = state.time_ms): Finding[] {
   // The export of a mirror's secondary must stay disabled.
-  const reserved = reservedVolumes(state)
+  const reserved = withheldVolumes(state)
   const targets = state.iscsi.targets.filter(one => one.is_enabled || !reserved.has(one.volume))
   const all = [
     ...portalFindings(state),

@@ -168,6 +168,17 @@ pub enum HeadEvent {
         /// The operation to perform.
         op: ClientOp,
     },
+    /// The restore that is filling the volume submitted a request. It fails with
+    /// [`ClientError::Fenced`] unless the chain names this attempt, and a write also unless all of its range
+    /// is missing.
+    Fill {
+        /// An ID that no request of a client has, which [`HeadCommand::Complete`] returns.
+        op_id: u64,
+        /// The attempt of the restore.
+        attempt: u64,
+        /// The operation to perform.
+        op: ClientOp,
+    },
     /// A member replied to a [`HeadCommand::Send`]. Late and duplicate replies are ignored.
     Reply {
         /// The disk that replied.
@@ -402,7 +413,7 @@ pub struct HeadStatus {
     pub pgs_active: u32,
     /// The number of PGs with fewer than `min_in_sync` in-sync members. Writes to them wait.
     pub pgs_below_min: u32,
-    /// The number of client requests that were admitted and have not completed.
+    /// The number of client requests that were admitted and have not completed, or wait for a restore.
     pub ops_in_flight: u32,
     /// The number of further client requests that the volume's limits hold back.
     pub ops_throttled: u32,

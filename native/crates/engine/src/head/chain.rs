@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
+use std::ops::Range;
 
 use shoal_types::cipher::KeyId;
 use shoal_types::{
@@ -48,6 +49,21 @@ pub struct Chain {
     pub is_cached: bool,
     /// Whether the stores reserve space for all blocks of the volume.
     pub is_thick: bool,
+    /// What the volume lacks, while a restore is filling it.
+    pub fill: Option<Box<FillOrder>>,
+}
+
+/// The byte ranges of a volume that a restore has yet to write (`docs/internals/backups.md`, rule P1).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FillOrder {
+    /// The ascending ranges that only the restore may write, and that no client may use.
+    pub missing: Vec<Range<u64>>,
+    /// Those of the missing ranges that cannot be restored, in ascending order.
+    pub damaged: Vec<Range<u64>>,
+    /// The ranges for which the restore knows that clients wait.
+    pub wanted: Vec<Range<u64>>,
+    /// The only attempt of the restore that may write.
+    pub attempt: Option<u64>,
 }
 
 /// The key under which layers are stored.
@@ -116,6 +132,7 @@ impl Chain {
             limits: RateLimits::default(),
             is_cached: false,
             is_thick: false,
+            fill: None,
         }
     }
 
@@ -279,6 +296,13 @@ pub enum ChainReport {
     Drained(ChainEpoch),
     /// The merge or flatten is complete.
     Swept(SweepTask),
+    /// A client waits for bytes that a restore has not written yet.
+    Wanted {
+        /// The first of those bytes.
+        offset: u64,
+        /// Their number.
+        length: u64,
+    },
     /// The merge or flatten is running.
     Progress {
         /// The share of the allocated extents that is done, from 0 to 99.

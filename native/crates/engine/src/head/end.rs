@@ -16,12 +16,14 @@ impl Head {
     /// Handles an event after the head has stopped. Client requests fail, and other events are
     /// ignored.
     pub(super) fn handle_after_stop(&mut self, event: HeadEvent) {
-        if let HeadEvent::Request { op_id, .. } = event {
-            let error = match self.phase {
-                HeadPhase::Fenced => ClientError::Fenced,
-                _ => ClientError::Closed,
-            };
-            self.cx.env.refuse(op_id, error);
+        match event {
+            HeadEvent::Request { op_id, .. } if self.phase == HeadPhase::Released => {
+                self.cx.env.refuse(op_id, ClientError::Closed);
+            }
+            HeadEvent::Request { op_id, .. } | HeadEvent::Fill { op_id, .. } => {
+                self.cx.env.refuse(op_id, ClientError::Fenced);
+            }
+            _ => {}
         }
     }
 
@@ -35,8 +37,9 @@ impl Head {
             return;
         }
         invariant!(!self.throttle.has_requests(), "a closing head has admitted every request");
-        let has_requests =
-            self.admission.len() > 0 || self.drain.has_requests() || self.has_routed_requests;
+        let has_requests = self.admission.len() + self.gate.waiting_count() > 0
+            || self.drain.has_requests()
+            || self.has_routed_requests;
         if has_requests && self.cx.env.now_us < self.close_deadline_us {
             return;
         }
@@ -69,6 +72,7 @@ impl Head {
         self.admission.fail_all(error, &mut self.cx.env);
         self.drain.fail_all(error, &mut self.cx.env);
         self.throttle.fail_all(error, &mut self.cx.env);
+        self.gate.fail_all(error, &mut self.cx.env);
         self.cx.links.forget_all();
         self.cx.layers.drop_orders();
         self.cutter = Cutter::default();

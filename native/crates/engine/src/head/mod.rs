@@ -6,6 +6,7 @@
 //!
 //! `Head` owns the life cycle, and passes each event to the part that is responsible for it:
 //!
+//! - `fill_gate` holds client requests back while a restore has not written their range.
 //! - `throttle` holds client requests back while the volume exceeds its limits.
 //! - `admission` divides a client request into sub-requests, locks their blocks, and completes the
 //!   request when all of them have finished.
@@ -28,6 +29,7 @@ mod chain;
 mod context;
 mod encrypted_read;
 mod end;
+mod fill_gate;
 mod lanes;
 mod layers;
 mod lost;
@@ -41,7 +43,7 @@ mod timeouts;
 mod write;
 
 use shoal_types::{
-    BlockState, DiskId, HeadEpoch, LayerId, PgView, Refusal, Reply, invariant, mutant,
+    BlockState, DiskId, HeadEpoch, LayerId, PgView, Refusal, Reply, earliest, invariant, mutant,
 };
 
 use crate::cache::CacheEvent;
@@ -50,6 +52,7 @@ use crate::cover::cover;
 use admission::Admission;
 use alarm::Alarm;
 use context::{Context, Deposed, Pg, PgRef, Purpose};
+use fill_gate::{Arrival, FillGate};
 use layers::{Cutter, Drain, Sweeper};
 use read::Reader;
 use sub_request::{FetchStep, Next, Owner, Stage, SubRequests, Work};
@@ -62,8 +65,8 @@ pub use api::{
     HeadPhase, HeadStatus, HeadTiming, OpTrace, ReadMode, ReportReason, Segment,
 };
 pub use chain::{
-    Ancestor, Chain, ChainReport, CutOrder, CutPhase, LayerKey, LostPgs, Placement, ProjectRates,
-    Rate, RateLimits, Stall, SweepTask,
+    Ancestor, Chain, ChainReport, CutOrder, CutPhase, FillOrder, LayerKey, LostPgs, Placement,
+    ProjectRates, Rate, RateLimits, Stall, SweepTask,
 };
 pub use encrypted_read::EncryptedRead;
 pub use lanes::{
@@ -87,6 +90,7 @@ pub struct Head {
     alarm: Alarm,
     cx: Context,
     subs: SubRequests,
+    gate: FillGate,
     throttle: Throttle,
     admission: Admission,
     writer: Writer,
@@ -115,6 +119,7 @@ impl Head {
             has_routed_requests: false,
             batches_installs: config.batches_installs,
             alarm: Alarm::default(),
+            gate: FillGate::default(),
             throttle: Throttle::new(config.chain.limits),
             cx: Context::new(config),
             subs: SubRequests::default(),
@@ -155,6 +160,9 @@ impl Head {
         act(self);
         self.release_throttled();
         self.run_ready_work();
+        if !self.gate.is_empty() {
+            self.advance_gate();
+        }
         if self.batches_installs && self.takeover.is_running_anywhere() {
             takeover::batch_installs(&mut self.cx.env.commands, &self.cx.grant);
         }
@@ -178,17 +186,18 @@ impl Head {
     pub fn status(&self) -> HeadStatus {
         let pgs = &self.cx.pgs;
         let is_below_min = |pg: &&Pg| pg.view().is_some() && !pgs.has_min_in_sync(pg);
+        let oldest = [self.admission.oldest_arrived_us(), self.gate.oldest_arrived_us()];
         HeadStatus {
             phase: self.phase,
             head_epoch: self.cx.grant.head_epoch,
             pgs: pgs.own().count() as u32,
             pgs_active: pgs.own().filter(|pg| pg.is_active).count() as u32,
             pgs_below_min: pgs.own().filter(is_below_min).count() as u32,
-            ops_in_flight: self.admission.len() as u32,
+            ops_in_flight: (self.admission.len() + self.gate.waiting_count()) as u32,
             ops_throttled: self.throttle.len() as u32,
             oldest_throttled_us: self.throttle.oldest_arrived_us().unwrap_or(0),
             sub_requests_in_flight: self.subs.len() as u32,
-            oldest_arrived_us: self.admission.oldest_arrived_us().unwrap_or(0),
+            oldest_arrived_us: earliest(oldest).unwrap_or(0),
             lease_valid_until_us: self.cx.grant.lease_until_us,
             lanes: 0,
         }
@@ -197,12 +206,14 @@ impl Head {
     fn dispatch(&mut self, event: HeadEvent) {
         match event {
             HeadEvent::Request { op_id, op } => self.on_request(op_id, op),
+            HeadEvent::Fill { op_id, attempt, op } => self.on_fill(op_id, attempt, op),
             HeadEvent::Expedite { op_id } => {
                 if let Some(held) = self.throttle.release(op_id) {
                     self.admit(op_id, held.op, self.cx.env.now_us - held.trace.arrived_us);
                 }
             }
             HeadEvent::Abandon { op_id } => {
+                self.gate.abandon(op_id, &mut self.cx.env);
                 if self.throttle.release(op_id).is_some() {
                     self.cx.env.refuse(op_id, ClientError::Interrupted);
                 }
@@ -254,7 +265,17 @@ impl Head {
     fn on_request(&mut self, op_id: u64, op: ClientOp) {
         if self.phase == HeadPhase::Closing {
             self.cx.env.refuse(op_id, ClientError::Closed);
-        } else if self.throttle.forbids(&op) {
+        } else if self.gate.is_open(&self.cx) {
+            self.limit(op_id, op);
+        } else {
+            self.pass_gate(Arrival { op_id, op, attempt: None, arrived_us: self.cx.env.now_us });
+        }
+    }
+
+    /// Admits a client's request, or leaves it to the volume's rate limits.
+    #[inline]
+    fn limit(&mut self, op_id: u64, op: ClientOp) {
+        if self.throttle.forbids(&op) {
             self.cx.env.refuse(op_id, ClientError::ReadOnly);
         } else if let Some(op) = self.throttle.hold(op_id, op, self.cx.env.now_us) {
             self.admit(op_id, op, 0);
@@ -496,6 +517,7 @@ impl Head {
     fn on_granted(&mut self, head_epoch: HeadEpoch, reads: ReadMode, views: Vec<PgView>) {
         self.cx.grant.accept(head_epoch, reads);
         self.drain.on_granted();
+        self.gate.reconsider();
         if self.phase == HeadPhase::Waiting {
             self.phase = HeadPhase::TakingOver;
         }
@@ -649,6 +671,7 @@ impl Head {
     /// Applies a new chain together with the views of the same cluster state (rule S9).
     fn on_chain(&mut self, chain: Chain, views: Vec<PgView>) {
         self.throttle.set_limits(chain.limits);
+        self.gate.reconsider();
         let old = self.cx.layers.replace_chain(chain);
         self.cx.follow_cached_chain(&old);
         self.follow_placement();

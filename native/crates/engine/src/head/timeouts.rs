@@ -125,6 +125,7 @@ impl Head {
     fn is_waiting(&self) -> bool {
         self.admission.len() > 0
             || self.throttle.has_requests()
+            || self.gate.waiting_count() > 0
             || self.cx.links.has_outstanding()
             || self.writer.has_retries()
             || self.reader.is_waiting()

@@ -5,6 +5,8 @@ mod cache;
 mod combine;
 mod cut;
 mod extents;
+#[cfg(feature = "mutants")]
+mod fill;
 pub mod harness;
 mod io;
 mod lanes;

@@ -122,6 +122,13 @@ impl Histories {
         self.registers.extend(registers);
     }
 
+    /// Sets the initial value of a block in a volume that no client has used yet.
+    pub fn start_block_with(&mut self, volume: VolumeId, block: u64, value: u64) {
+        for sector in (block * SECTORS..(block + 1) * SECTORS).filter(|s| is_sampled(*s)) {
+            *self.register(self.timeline(volume), sector) = Register::starting_with(value);
+        }
+    }
+
     /// Returns the logical time at which the write of `value` was submitted; 0 for zeros.
     pub fn write_start(&self, value: u64) -> u64 {
         self.write_starts.get(&value).copied().unwrap_or(0)

@@ -126,6 +126,12 @@ impl SimCluster {
         command: HeadCommand,
         cx: &mut Context,
     ) {
+        if let HeadCommand::Complete { op_id, result, .. } = &command
+            && let Some(outcome) = self.fills.get_mut(op_id)
+        {
+            *outcome = Some(result.is_ok());
+            return;
+        }
         let Some(command) = self.on_shared_head_command(id, command, cx) else { return };
         match command {
             HeadCommand::Decrypt { op_id, read, trace, .. } => {

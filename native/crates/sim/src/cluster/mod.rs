@@ -28,6 +28,8 @@ mod shared;
 mod shared_links;
 mod supervision;
 
+use std::collections::BTreeMap;
+
 use shoal_engine::head::HeadEvent;
 use shoal_engine::member::MemberEvent;
 use shoal_engine::shared::SharedEvent;
@@ -57,6 +59,8 @@ pub struct SimCluster {
     pub checks: Checks,
     pub observer: Observer,
     pub clients: Clients,
+    /// The requests of restores by their IDs, and whether each has succeeded, once it is answered.
+    pub fills: BTreeMap<u64, Option<bool>>,
     pub connections: Connections,
     pub links: SharedLinks,
     pub ports: Ports,
@@ -106,6 +110,7 @@ impl SimCluster {
             checks: Checks::default(),
             observer: Observer::default(),
             clients: Clients::default(),
+            fills: BTreeMap::new(),
             connections: Connections::new(),
             links: SharedLinks::default(),
             ports: Ports::default(),

@@ -3,6 +3,7 @@
 
 mod admission;
 mod commands;
+mod fills;
 mod forced_takeover;
 mod keys;
 mod options;
@@ -16,7 +17,9 @@ mod thick;
 use std::collections::BTreeSet;
 
 use shoal_meta::local;
-use shoal_meta::state::{Attachment, ClusterState, Command, Fenced, MemberState, Via, Volume};
+use shoal_meta::state::{
+    Attachment, ClusterState, Command, Fenced, MemberState, Via, Volume, VolumeCopy,
+};
 use shoal_types::{PeerId, PolicyId, VolumeId};
 
 use crate::cluster::SimCluster;
@@ -25,6 +28,7 @@ use options::deletion_of;
 
 pub use admission::{Admissions, is_attached_to};
 pub use commands::{eviction, key, new_disk, new_peer, wanted_voters};
+pub use fills::{FillOperator, backup_target};
 pub use forced_takeover::pursue_forced_takeover;
 pub use keys::operate_keys;
 pub use recovery::Recovery;
@@ -94,8 +98,11 @@ impl Operator {
         let labels = [].into();
         let shared = false;
         let key = cluster.checks.keys.new_volume_key(80, cx);
-        let command =
-            Command::CreateVolume { name, size_bytes, block_size, policy, labels, shared, key };
+        let command = if cx.plan.has_fills && !cx.healing && prefix != UNUSED {
+            fills::start_restore(VolumeCopy { name, size_bytes, block_size, policy, key }, cx)
+        } else {
+            Command::CreateVolume { name, size_bytes, block_size, policy, labels, shared, key }
+        };
         cluster.propose(peer, command, cx);
     }
 

@@ -95,6 +95,8 @@ pub struct Plan {
     pub has_virtual_peers: bool,
     /// The addition `store-upgrade`.
     pub upgrades_stores: bool,
+    /// The addition `fills`, in a run whose checks allow a request to wait for a restore.
+    pub has_fills: bool,
     /// The addition `batches`.
     pub batches_installs: bool,
     /// The addition `shortcuts`.
@@ -199,6 +201,11 @@ impl Plan {
         plan.scenario.confirms_only_voter = features.restores;
         plan.has_virtual_peers = features.virtual_peers && plan.shared.is_some();
         plan.upgrades_stores = features.store_upgrade;
+        let has_deadlines =
+            features.calm || features.paths || features.sites || features.tie_breaker;
+        plan.has_fills = features.fills
+            && plan.scenario.services
+            && !(has_deadlines || plan.scenario.recovers || plan.can_run_full());
         plan.batches_installs = features.batches;
         plan.takes_shortcuts = features.shortcuts;
         plan.aims_losses = features.aimed_losses && plan.scenario.weights.lost_voters > 0;
@@ -313,13 +320,12 @@ impl Plan {
         let blocks = rng.range(4, 25);
         let volumes = rng.range(1, 4);
         let nearly_full = rng.percent(15);
-        // A full disk may never finish its resync, so `min_in_sync` must not depend on it.
-        let two = replicas > 1 && rng.percent(60) && !nearly_full;
         let all = (blocks * volumes) as usize;
         Self {
             peers,
             replicas,
-            min_in_sync: if two { 2 } else { 1 },
+            // A full disk may never finish its resync, so this must not depend on it.
+            min_in_sync: if replicas > 1 && rng.percent(60) && !nearly_full { 2 } else { 1 },
             volumes,
             pg_count: 1 << rng.below(3),
             blocks,
@@ -349,6 +355,7 @@ impl Plan {
             has_read_leases: false,
             has_virtual_peers: false,
             upgrades_stores: false,
+            has_fills: false,
             has_partial_passes: false,
             batches_installs: false,
             takes_shortcuts: false,

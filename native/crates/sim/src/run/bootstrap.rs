@@ -13,7 +13,7 @@ use shoal_types::{DiskId, Layout, PolicyId};
 use super::Simulation;
 use crate::cluster::storage_record;
 use crate::context::{CLUSTER, Context, WALL_START_MS};
-use crate::operator::{client_admission, key, new_disk, new_peer, wanted_voters};
+use crate::operator::{backup_target, client_admission, key, new_disk, new_peer, wanted_voters};
 use crate::plan::{Plan, PolicyPlan};
 
 /// Timeout of each bootstrap step, in virtual time.
@@ -119,6 +119,7 @@ fn founding_commands(cx: &Context) -> Vec<Command> {
         commands.push(Command::SetTieBreaker { breaker: Some(storage_record()), expected: 0 });
     }
     commands.extend(client_admission(&cx.plan));
+    commands.extend(cx.plan.has_fills.then(backup_target));
     commands
 }
 

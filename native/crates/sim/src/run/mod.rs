@@ -30,9 +30,9 @@ use crate::faults::{
     Clones, LogLosses, check_stall, cut_off, inject_path_fault, repair_paths, swap_back,
 };
 use crate::operator::{
-    Admissions, Operator, Recovery, SnapshotOperator, ThickOperator, advance_deletion, end_drains,
-    keep_attached, keep_shared, observe_volume, operate_keys, pursue_forced_takeover,
-    repeat_lost_splits,
+    Admissions, FillOperator, Operator, Recovery, SnapshotOperator, ThickOperator,
+    advance_deletion, end_drains, keep_attached, keep_shared, observe_volume, operate_keys,
+    pursue_forced_takeover, repeat_lost_splits,
 };
 use crate::oracle::{Oracle, OraclePeers, create_volume, renew, send_all_views};
 use crate::{Exemption, Features, OPS_COUNTED};
@@ -59,6 +59,7 @@ pub struct Simulation {
     operator: Operator,
     snapshot_operator: SnapshotOperator,
     thick: ThickOperator,
+    fills: FillOperator,
     admissions: Admissions,
     recovery: Recovery,
     log_losses: LogLosses,
@@ -77,6 +78,7 @@ impl Simulation {
             operator: Operator::default(),
             snapshot_operator: SnapshotOperator::default(),
             thick: ThickOperator::default(),
+            fills: FillOperator::default(),
             admissions: Admissions::new(plan.founders()),
             recovery: Recovery::new(),
             log_losses: LogLosses::default(),
@@ -385,6 +387,7 @@ impl Simulation {
         if cx.has_services() {
             repeat_lost_splits(&mut self.cluster, cx);
             self.control.reconcile(&self.admissions, &mut self.cluster, cx);
+            self.fills.operate(&mut self.cluster, cx);
             self.run_operator(cx);
         } else {
             self.oracle.reconcile(&mut self.cluster.checks.atlas, cx);

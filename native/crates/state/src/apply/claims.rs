@@ -6,7 +6,7 @@
 use shoal_types::VolumeId;
 
 use crate::apply::handlers::Claims;
-use crate::{Fault, Kind, MirrorRole, Rejection, Volume};
+use crate::{Fault, InPlaceRestore, Kind, MirrorRole, Rejection, Volume};
 
 /// A use or protection of a volume that rules out some actions on it.
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +28,10 @@ enum Claim {
     Secondary,
     /// A backup is being restored into it.
     Restore,
+    /// A restore is working on it, other than on demand.
+    RunningRestore,
+    /// A restore keeps it from its clients.
+    ExclusiveRestore,
     /// The operator has protected it from deletion.
     Protection,
 }
@@ -53,6 +57,10 @@ pub(crate) enum Action {
     Shrink,
     /// The command replaces the volume's content by that of a snapshot.
     RollBack,
+    /// The operator asks for a rollback, which also ends a restore on demand.
+    Revert,
+    /// The command deletes the new volume of a restore that is cancelled.
+    UndoRestore,
     /// The command discards everything that was written to a clone.
     Reset,
     /// The command takes the volume from its clients, so that a restore can write to it.
@@ -72,11 +80,14 @@ impl Action {
     fn conflicts(self) -> &'static [Claim] {
         use Claim::*;
         match self {
-            Self::Serve | Self::EnableExport | Self::Modify => &[Secondary, Restore],
+            Self::Serve | Self::EnableExport => &[Secondary, ExclusiveRestore],
+            Self::Modify => &[Secondary, Restore],
+            Self::Revert => &[Secondary, RunningRestore],
+            Self::UndoRestore => &[Target, Service],
             Self::BypassTarget => &[Target],
             Self::BypassService => &[Service],
-            Self::CreateTarget => &[Secondary, Restore, Service],
-            Self::CreateService => &[Secondary, Restore, Target, Service, Attachment],
+            Self::CreateTarget => &[Secondary, ExclusiveRestore, Service],
+            Self::CreateService => &[Secondary, ExclusiveRestore, Target, Service, Attachment],
             Self::DeleteService | Self::CommitPoint => &[Attachment],
             Self::Shrink => &[Mirror, Restore, EnabledTarget, Service, Attachment],
             Self::RollBack | Self::Demote => &[Attachment, EnabledTarget, EnabledService],
@@ -85,7 +96,7 @@ impl Action {
             }
             Self::RestoreInPlace => &[Mirror, Restore, Attachment, EnabledTarget, EnabledService],
             Self::CreateMirror => &[Mirror, Restore],
-            Self::Recycle => &[Mirror, Restore, Target, Service, Protection, Attachment],
+            Self::Recycle => &[Mirror, RunningRestore, Target, Service, Protection, Attachment],
             Self::Delete => &[Mirror, Target, Service, Protection, Attachment],
         }
     }
@@ -126,10 +137,20 @@ impl Claims<'_> {
                 let is_primary = mirror.state.role == MirrorRole::Primary;
                 (!is_primary).then(|| reserved(Kind::Mirror, &mirror.name))
             }
-            Claim::Restore => {
+            Claim::Restore | Claim::RunningRestore | Claim::ExclusiveRestore => {
                 let job =
                     self.sites.restores.iter().find(|job| job.volume == id && !job.is_done)?;
-                Some(reserved(Kind::Restore, &job.source.snapshot))
+                let is_saved = |plan: &InPlaceRestore| {
+                    self.volumes.snapshot_with(id, plan.saved.identity).is_some()
+                };
+                let is_serving =
+                    volume.fill.is_some() && job.in_place.as_ref().is_none_or(is_saved);
+                let applies = match claim {
+                    Claim::ExclusiveRestore => !is_serving,
+                    Claim::RunningRestore => !(is_serving && volume.is_on_demand()),
+                    _ => true,
+                };
+                applies.then(|| reserved(Kind::Restore, &job.source.snapshot))
             }
             Claim::Protection => volume.protected.then(|| invalid(Fault::Protected)),
         }

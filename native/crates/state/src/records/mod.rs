@@ -13,6 +13,7 @@ pub mod event;
 pub mod export;
 pub mod failed_commands;
 pub mod faults;
+pub mod fill;
 pub mod grant;
 pub mod held_names;
 pub mod integrity;

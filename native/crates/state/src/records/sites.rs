@@ -9,7 +9,9 @@ use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
 use crate::hex::{ClusterId, Hex, SnapshotIdentity, TransferId};
-use crate::{DamagedBackup, Endpoint, MirrorState, MirrorSummary, RecoveryPoint, VerifyJob};
+use crate::{
+    DamagedBackup, Endpoint, FillWriter, MirrorState, MirrorSummary, RecoveryPoint, VerifyJob,
+};
 
 /// The records of mirrors, backups and restores, each list in order of creation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]
@@ -403,7 +405,7 @@ pub enum BackupStep {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[ts(rename = "RestoreJobRecord")]
 pub struct RestoreJob {
-    /// The volume. It cannot be used until the restore is done.
+    /// The volume. Unless it has a `fill`, it cannot be used until the restore is done.
     pub volume: VolumeId,
     /// The backup that is being restored.
     pub source: RestoreSource,
@@ -499,7 +501,8 @@ pub enum RestoreStep {
         status: JobStatus,
     },
     /// Ends a restore that is not done: a new volume is deleted, and an existing one gets its content
-    /// back. Otherwise it only removes the record.
+    /// back. A volume that has clients stays, and its restore continues on demand. For a restore that is
+    /// done, it only removes the record.
     Cancel {},
     /// Begins the snapshot of an existing volume's content, which must precede `Open`.
     Save {},
@@ -508,6 +511,35 @@ pub enum RestoreStep {
         /// The ID of the attempt that reports, which must still own the volume's export.
         transfer: TransferId,
     },
+    /// Lets clients use the volume while it is restored. Later, it changes how the restore continues.
+    Serve {
+        /// Whether only the ranges that clients ask for are fetched.
+        is_on_demand: bool,
+        /// Whether damaged objects are skipped.
+        skips_damage: bool,
+    },
+    /// Begins an attempt to fill a volume that serves clients, and fences the earlier one.
+    Claim {
+        /// The new attempt.
+        writer: FillWriter,
+        /// Whether what earlier attempts have written counts as lost, as far as no client may have used it.
+        restarts: bool,
+    },
+    /// Records what the newest attempt has made durable. Its ranges are (offset, length) in bytes.
+    Fill {
+        /// The ID of the attempt that reports.
+        transfer: TransferId,
+        /// The position from which the ranges that are still missing are restored.
+        position: (u32, u64),
+        /// All ranges that have been skipped.
+        skipped: Vec<(u64, u64)>,
+        /// Ranges that are complete, and belong to the clients from now on.
+        present: Vec<(u64, u64)>,
+        /// Ranges that this attempt cannot restore.
+        damaged: Vec<(u64, u64)>,
+    },
+    /// Ends the restore of a volume that serves clients, and lacks nothing any more.
+    Finish {},
 }
 
 impl Sites {
@@ -594,4 +626,8 @@ codec_enum!(RestoreStep: u8 {
     4 => Cancel {},
     5 since 2 => Save {},
     6 since 2 => Seal { transfer },
+    7 since 6 => Serve { is_on_demand, skips_damage },
+    8 since 6 => Claim { writer, restarts },
+    9 since 6 => Fill { transfer, position, skipped, present, damaged },
+    10 since 6 => Finish {},
 });

@@ -135,6 +135,13 @@ pub enum LayerReport {
         /// The top layer, which differs between the two.
         top: LayerId,
     },
+    /// A client waits for bytes that the volume's restore has not written yet.
+    Wanted {
+        /// The first of those bytes.
+        offset: u64,
+        /// Their number.
+        length: u64,
+    },
 }
 
 /// The progress of a volume's current merge or flatten.
@@ -210,6 +217,7 @@ impl From<ChainReport> for LayerReport {
             ChainReport::Swept(
                 SweepTask::Unflatten { root: top } | SweepTask::WriteBack { top },
             ) => Self::Reversed { top },
+            ChainReport::Wanted { offset, length } => Self::Wanted { offset, length },
             ChainReport::Progress { percent, stall } => {
                 Self::Progress { progress: SweepProgress { percent, stall: stall.map(stall_of) } }
             }
@@ -230,6 +238,7 @@ codec_enum!(LayerReport: u8 {
     6 => Progress { progress },
     7 => Drained { epoch },
     28 since 2 => Reversed { top },
+    29 since 6 => Wanted { offset, length },
 });
 codec_struct!(SweepProgress { percent, stall });
 codec_enum!(SweepStall: u8 { 1 => NoSpace, 2 => Unreadable, 3 => Degraded });

@@ -11,7 +11,7 @@ use crate::codec::{codec_enum, codec_struct};
 use crate::hex::{Hex, ProcessNonce};
 use crate::limits::LAYERS_MAX;
 use crate::{
-    Encryption, Forwarder, IoLimits, LayerTree, Parent, Rejection, ReservationPlan, Schedule,
+    Encryption, Fill, Forwarder, IoLimits, LayerTree, Parent, Rejection, ReservationPlan, Schedule,
     SpaceNeed, SweepStatus, Sweeps, WrappedKey,
 };
 use crate::{Fault, Kind};
@@ -110,10 +110,14 @@ pub struct Volume {
     /// Whether its reads use the cache of the peer that runs its head.
     #[serde(default)]
     pub is_cached: bool,
-    /// Set if the volume is a clone that is purged automatically.
+    /// Set if the volume is a clone, or a restore on demand, that is purged automatically.
     #[serde(default)]
     #[ts(optional = nullable)]
     pub expiry: Option<Expiry>,
+    /// What the volume still lacks, while it serves clients during its restore.
+    #[serde(default)]
+    #[ts(optional = nullable)]
+    pub fill: Option<Fill>,
 }
 
 /// The end of a clone's lifetime.
@@ -396,6 +400,11 @@ impl Volume {
         self.reader.is_none() && !self.is_tombstone()
     }
 
+    /// Returns whether the volume depends on a backup that is fetched only as far as it is used.
+    pub(crate) fn is_on_demand(&self) -> bool {
+        self.fill.as_ref().is_some_and(|fill| fill.is_on_demand)
+    }
+
     /// Returns the attachment of `peer`, if it has one.
     pub fn attachment_of(&self, peer: PeerId) -> Option<Attachment> {
         self.attachments.iter().find(|attachment| attachment.peer == peer).copied()
@@ -561,6 +570,7 @@ codec_struct!(Volume {
     keeps_snapshots,
     is_cached since 2,
     expiry since 6,
+    fill since 6,
 });
 codec_struct!(Expiry { set_ms, expires_ms });
 codec_struct!(Recycled { name, deleted_ms, expires_ms });

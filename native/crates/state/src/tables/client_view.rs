@@ -159,5 +159,6 @@ fn volume_view(volume: &Volume) -> Volume {
         keeps_snapshots: false,
         is_cached: volume.is_cached,
         expiry: None,
+        fill: None,
     }
 }

@@ -8,7 +8,7 @@ use shoal_types::PeerId;
 
 use crate::limits::PEERS_MAX;
 use crate::{
-    Applied, ConfChange, Disk, FailureDomain, Faults, Invariants, Journal, Kind, MemberState,
+    Applied, ConfChange, Disk, FailureDomain, Faults, Fill, Invariants, Journal, Kind, MemberState,
     NewPeer, Outcome, Peer, Policy, Rejection, Rules, Severity, TieBreak, TieBreaker, Touched,
     Volume, Voters, ensure,
 };
@@ -208,7 +208,9 @@ impl Peers {
             peers.retain(is_included);
         }
         let spread = || peers.get(volume.id.0.checked_rem(peers.len() as u64)? as usize).copied();
-        volume.job.filter(|peer| peers.contains(peer)).or_else(spread)
+        // The data of a restore then crosses the network only once.
+        let restoring = volume.fill.as_ref().and_then(Fill::copying_peer);
+        restoring.into_iter().chain(volume.job).find(|peer| peers.contains(peer)).or_else(spread)
     }
 
     pub(crate) fn check(&self) -> Invariants {

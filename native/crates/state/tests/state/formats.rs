@@ -527,6 +527,23 @@ fn disputed_blocks_at_level_6() {
 }
 
 #[test]
+#[rustfmt::skip]
+fn restores_that_serve_at_level_6() {
+    let writer = FillWriter { peer: PeerId(2), transfer: Hex([3; 8]) };
+    let fill = Fill { missing: vec![(4, 9)], damaged: vec![(5, 6)], wanted: vec![(7, 1)], writer: Some(writer), is_on_demand: true, is_used: false, incarnation: 8 };
+    let steps = [
+        RestoreStep::Serve { is_on_demand: true, skips_damage: false },
+        RestoreStep::Claim { writer, restarts: true },
+        RestoreStep::Fill { transfer: writer.transfer, position: (1, 2), skipped: vec![(3, 4)], present: vec![(5, 6)], damaged: vec![(7, 8)] },
+        RestoreStep::Finish {},
+    ];
+    let mut parts = steps.map(|step| encode_lowest(&[], &step, u32::MAX)).to_vec();
+    parts.push(encode_lowest(&[], &LayerReport::Wanted { offset: 1, length: 2 }, u32::MAX));
+    assert!(parts.iter().all(|(level, _)| *level == 6));
+    check("meta-fills-level-6.bin", &joined(parts.into_iter().map(|(_, bytes)| bytes).chain([encode(&fill)])));
+}
+
+#[test]
 fn fields_of_level_5() {
     let chap =
         HostChap { id: Hex([1; 8]), is_mutual: false, copies: vec![], guards_discovery: true };

@@ -10,7 +10,7 @@ const VOLUME: VolumeId = VolumeId(1);
 const COPIES: [VolumeId; 2] = [VolumeId(2), VolumeId(3)];
 const HOUR_MS: u64 = 3_600_000;
 
-fn copy(name: &str) -> VolumeCopy {
+pub(super) fn copy(name: &str) -> VolumeCopy {
     VolumeCopy {
         name: name.into(),
         size_bytes: 1 << 20,
@@ -72,7 +72,7 @@ fn delete(cluster: &Cluster, id: VolumeId, at: usize) -> Command {
     Command::DeleteSnapshots { snapshots: vec![(id, snapshots(cluster, id)[at].id)] }
 }
 
-fn assert_reserved(cluster: &mut Cluster, commands: impl IntoIterator<Item = Command>) {
+pub(super) fn assert_reserved(cluster: &mut Cluster, commands: impl IntoIterator<Item = Command>) {
     for command in commands {
         assert!(matches!(cluster.refused(command), Rejection::Reserved { .. }));
     }
@@ -153,7 +153,7 @@ fn deleting_a_secondary_keeps_complete_data_only() {
     cluster.ok(attach(COPIES[0], 1, None));
 }
 
-fn with_target() -> Cluster {
+pub(super) fn with_target() -> Cluster {
     let mut cluster = Cluster::new(3);
     let place = BackupPlace::Directory { path: "/backups".into() };
     let target = BackupTarget {
@@ -201,7 +201,7 @@ fn a_backup_job_moves_its_hold_when_a_backup_is_complete() {
     cluster.ok(Command::RemoveBackupTarget { name: "t".into() });
 }
 
-fn source() -> RestoreSource {
+pub(super) fn source() -> RestoreSource {
     let [target, volume, chain, snapshot] = ["t", "v", "c", "s"].map(String::from);
     RestoreSource {
         target,
@@ -253,7 +253,7 @@ fn restore_step(change: RestoreStep) -> Command {
     Command::ChangeRestore { volume: VOLUME, change }
 }
 
-fn start_in_place(is_snapshot: bool) -> Command {
+pub(super) fn start_in_place(is_snapshot: bool) -> Command {
     let planned = |n: u8| PlannedSnapshot { identity: Hex([n; 16]), name: format!("s{n}") };
     let in_place = InPlaceRestore { saved: planned(1), result: is_snapshot.then(|| planned(2)) };
     Command::StartRestoreInPlace { volume: VOLUME, source: source(), in_place }

@@ -76,6 +76,11 @@ export function endOf([offset, length]: Range): number {
   return offset + length
 }
 
+/** Returns the number of bytes in a set. */
+export function lengthOf(ranges: readonly Range[]): number {
+  return ranges.reduce((sum, [, length]) => sum + length, 0)
+}
+
 /** Returns a range in the form that the addon takes. */
 export function boundsOf(range: Range): ByteRange {
   return { start: range[0], end: endOf(range) }

@@ -2,7 +2,7 @@
 // no I/O of its own. A restore and an exported backup fetch only those parts.
 import type { Link } from './archive.ts'
 import type { Changes, Part } from './layout.ts'
-import { clip, endOf, intersect, type Range, subtract } from './ranges.ts'
+import { clip, endOf, intersect, mergeRanges, type Range, subtract } from './ranges.ts'
 
 /**
  * The most ranges that the plan of a restore tracks, which bounds its memory. Beyond that, a
@@ -21,6 +21,8 @@ export interface Step {
 export interface PlannedStep extends Step {
   /** Whether older parts were left out because its backup lists their ranges as its own. */
   hidesOlder: boolean
+  /** Ranges that include all wanted ones for which the step is needed. */
+  writes: Range[]
 }
 
 /** Returns the steps of one backup, in ascending order and without overlap. */
@@ -52,7 +54,10 @@ export async function planSteps(
     const written = intersect(changes.ranges, left)
     const hidesOlder = changes.exact && link !== links[0] && left.length <= wantedRangesMax
     const needed = stepsOf(link).filter(step => clip(written, step.range).length > 0)
-    newestFirst.push(needed.map(step => ({ ...step, hidesOlder })))
+    const outline = mergeRanges(written, Math.ceil(wantedRangesMax / links.length))
+    newestFirst.push(
+      needed.map(step => ({ ...step, hidesOlder, writes: clip(outline, step.range) })),
+    )
     if (hidesOlder) left = subtract(left, written)
   }
   return newestFirst.toReversed().flat()

@@ -22,6 +22,8 @@ import { listChanges } from '../writing/upload.ts'
  * unchanged data is restored too.
  */
 const rangesMax = 200_000
+/** The length of the ranges in which a volume is read. The addon lists the data of each in memory. */
+const readBytes = 2 ** 30
 
 /** A restore into an existing volume, which `target` exports. */
 export interface Comparison {
@@ -40,13 +42,22 @@ export async function differingRanges(
   comparison: Comparison,
   attempt: Attempt,
 ): Promise<Range[] | null> {
-  const { archive, job, target } = comparison
-  const common = (await commonSnapshot(comparison)) ?? commonImage(comparison)
-  if (!common) return null
   // A lost block may be the reason for the restore, and no list of changes shows one.
-  const isFirstAttempt = job.position.every(at => at === 0)
-  if (isFirstAttempt && !(await isReadable(target, attempt))) return null
-  let { ranges } = await listChanges(target, common.name, attempt.signal)
+  const isFirstAttempt = comparison.job.position.every(at => at === 0)
+  const mayKeepData = async () => !isFirstAttempt || isReadable(comparison, attempt)
+  return changedRanges(comparison, attempt.signal, mayKeepData)
+}
+
+/** Like `differingRanges`, but the caller must check that the rest of the volume can be read. */
+export async function changedRanges(
+  comparison: Comparison,
+  signal: AbortSignal,
+  mayKeepData = async () => true,
+): Promise<Range[] | null> {
+  const { archive, target } = comparison
+  const common = (await commonSnapshot(comparison)) ?? commonImage(comparison)
+  if (!common || !(await mayKeepData())) return null
+  let { ranges } = await listChanges(target, common.name, signal)
   if (mutant('RollbackIgnoresLaterBackups')) return ranges
   for (const link of common.between) {
     const changes = await archive.changes(link)
@@ -106,12 +117,15 @@ function hasKeptItsData(state: ClusterState, volume: VolumeRecord, { links }: Ch
   return !precedesAcceptedLoss(state, volume.id, full.snapshot_id ?? 0)
 }
 
-function isReadable(target: TransferExport, attempt: Attempt): Promise<boolean> {
+function isReadable({ state, job, target }: Comparison, attempt: Attempt): Promise<boolean> {
+  const size = volumeById(state, job.volume).size_bytes
   return inBackground(attempt.signal, null, async transfer => {
-    attempt.progress = () => transfer.progress()
-    const result = await transfer.readThrough(target)
-    if ('code' in result && result.code === 'io') return false
-    unwrap(result)
+    for (let start = 0; start < size; start += readBytes) {
+      attempt.progress = () => [start, size]
+      const result = await transfer.readThrough(target, { start, end: start + readBytes })
+      if ('code' in result && result.code === 'io') return false
+      unwrap(result)
+    }
     return true
   })
 }

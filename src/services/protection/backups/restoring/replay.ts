@@ -1,4 +1,4 @@
-// Writes the data of a backup into a volume, for `Restorer` (docs/internals/backups.md). It applies the
+// Writes the data of a backup into a volume, for `Restorer` and `Filler` (docs/internals/backups.md). It applies the
 // parts that are needed, oldest first, while the next ones are fetched and verified.
 import { invariant } from '../../../../common/invariant.ts'
 import type { RestoreJobRecord } from '../../../../data/state.ts'
@@ -25,12 +25,12 @@ import type { DamageLog } from '../history/damage.ts'
  * How many times a restore waits for the compression of what it has written, to limit its
  * uncompressed data.
  */
-const compressionRounds = 32
+export const compressionRounds = 32
 /**
  * The number of parts that a restore fetches at once. Each takes a thread, and up to 64 MiB of
  * memory.
  */
-const parallelParts = 4
+export const parallelParts = 4
 
 /** What a replay reads and writes. */
 export interface ReplayInit {
@@ -62,8 +62,8 @@ export class Replay {
 
   /** Gives the `wanted` ranges the content of the backup. They read as zeros before the first attempt. */
   async run(wanted: readonly Range[]): Promise<void> {
-    const { links, job, attempt, compress } = this.#init
-    const all = await planSteps(links, wanted, link => this.#changesOf(link))
+    const { job, attempt, compress } = this.#init
+    const all = await this.plan(wanted)
     const rest = all.filter(step => isAhead(step, job.position))
     const total = storedBytes(all)
     let done = total - storedBytes(rest)
@@ -80,6 +80,16 @@ export class Replay {
     await attempt.pace(0)
   }
 
+  /** Returns the steps that give the `wanted` ranges the content of the backup, oldest first. */
+  plan(wanted: readonly Range[]): Promise<PlannedStep[]> {
+    return planSteps(this.#init.links, wanted, link => this.#changesOf(link))
+  }
+
+  /** Writes what a step has `within` some ranges, durably, and closes its part. Null stands for damage. */
+  applyStep(step: PlannedStep, content: Content | null, within: Range[]): Promise<void> {
+    return content ? this.#write(step, content, within) : this.#skip(step, within)
+  }
+
   /** Writes what the steps have within `wanted`, and calls `afterStep` once each is durable. */
   async #apply(
     steps: PlannedStep[],
@@ -94,8 +104,7 @@ export class Replay {
     }
     const fetched = pipelined(steps, parallelParts, fetch, unused => unused?.part.close())
     for await (const [step, content] of fetched) {
-      const within = clip(wanted, step.range)
-      await (content ? this.#write(step, content, within) : this.#skip(step, within))
+      await this.applyStep(step, content, clip(wanted, step.range))
       await afterStep(step)
     }
   }
@@ -117,10 +126,10 @@ export class Replay {
    */
   async #skip(step: PlannedStep, within: Range[]): Promise<void> {
     const { job, damage, refuseUnlessSkipping, target, attempt } = this.#init
-    if (step.part) {
-      await damage.add(step.link.at)
-      refuseUnlessSkipping(`the object ${step.part.key} fails its checks`)
-    }
+    if (step.part) await damage.add(step.link.at)
+    refuseUnlessSkipping(
+      step.part ? `the object ${step.part.key} fails its checks` : 'one of its objects is missing',
+    )
     const lost = await this.#listed(step, within)
     await this.#init.refuseIfSuperseded()
     if (step.link.sequence < 0)

@@ -1,11 +1,12 @@
 // The task of a restore of one volume or of a group (docs/internals/tasks.md). It starts the restores that
 // its request could not start in one commit. `Restorer` has their jobs. One commit ends all restores of
-// a task and the task itself, so no volume of a group can be used before the others.
+// a task and the task itself. They are also undone together, or else all continue on demand.
 
 import { ShoalError } from '../../../../common/errors.ts'
 import type { ClusterPort } from '../../../../data/cluster-port.ts'
 import type { Command, DocumentWrite } from '../../../../data/command.ts'
 import { Collection } from '../../../../data/documents.ts'
+import { hasLevel } from '../../../../data/level.ts'
 import type { ClusterState, DocumentRecord, RestoreJobRecord } from '../../../../data/state.ts'
 import type { Write } from '../../../../data/transaction.ts'
 import {
@@ -18,6 +19,7 @@ import {
   taskRecords,
   toTaskError,
 } from '../../../../state/documents/tasks.ts'
+import { fillOf, hasClients } from '../../../../state/fills.ts'
 import type { Job } from '../../../tasks/job.ts'
 import { jobsWait } from '../../../tasks/job-status.ts'
 import type { RunningTask, TaskKind } from '../../../tasks/task-kind.ts'
@@ -87,7 +89,7 @@ export function restoreTask({
           cluster.change(state => {
             const task = taskRecords.get(state, id) as TaskRecord<RestoreRequest>
             const begun = runningOf(state, id)
-            return [...conclude(state, task, begun, task.ending!), ...begun.map(cancellationOf)]
+            return [...conclude(state, task, begun, task.ending!), ...cancellationsOf(state, begun)]
           }),
       },
       {
@@ -104,7 +106,7 @@ export function restoreTask({
       },
     ],
     cancellation: () =>
-      'the incomplete new volumes are deleted, and existing ones keep their earlier content',
+      'the incomplete new volumes are deleted, and existing ones keep their earlier content; once a client has used one, they stay, and fetch only what is used',
   }
 }
 
@@ -185,7 +187,18 @@ export function noteRestored(state: ClusterState, jobs: readonly RestoreJobRecor
 /** Returns the writes that undo a restore with those of its group, and give their task this `ending`. */
 export function abandonRestores(state: ClusterState, job: RestoreJobRecord, ending: Ending) {
   const [task, jobs] = [taskOfRestore(state, job), jointRestores(state, job)]
-  return [...(task ? conclude(state, task, jobs, ending) : []), ...jobs.map(cancellationOf)]
+  return [...(task ? conclude(state, task, jobs, ending) : []), ...cancellationsOf(state, jobs)]
+}
+
+/** Returns whether `abandonRestores` would keep the volumes, because one of the group has clients. */
+export function keepsVolumes(state: ClusterState, job: RestoreJobRecord): boolean {
+  return jointRestores(state, job).some(one => hasClients(state, one))
+}
+
+/** Returns whether the next restore of a task lets its volume serve clients. All of one task do, or none. */
+export function servesClients(state: ClusterState, task: string | undefined): boolean {
+  const [other] = task === undefined ? [] : runningOf(state, task)
+  return other ? fillOf(state, other) !== undefined : hasLevel(state, 6)
 }
 
 function conclude(
@@ -226,8 +239,14 @@ function runningOf(state: ClusterState, task: string): RestoreJobRecord[] {
   return indexes.get(restores)!.byTask.get(task) ?? []
 }
 
-function cancellationOf({ volume }: RestoreJobRecord): Command {
-  return { type: 'change_restore', volume, change: { step: 'cancel' } }
+/** If only some volumes of a group were undone, the others would hold a different instant. */
+function cancellationsOf(state: ClusterState, jobs: readonly RestoreJobRecord[]): Command[] {
+  const areKept = jobs.some(job => hasClients(state, job))
+  return jobs.map(({ volume, source: { skips_damage = false } }) => ({
+    type: 'change_restore',
+    volume,
+    change: areKept ? { step: 'serve', is_on_demand: true, skips_damage } : { step: 'cancel' },
+  }))
 }
 
 function gapsError(volumes: string[]): ShoalError {

@@ -1,101 +1,49 @@
-// The job that restores a backup into a volume. It records its position in the cluster state, from which
-// any peer can resume. An existing volume is saved in a snapshot first, and cleared where it differs from
-// the backup (docs/internals/backups.md).
+// The job that restores a backup into a volume which no client may use meanwhile: a test restore, a restore
+// into a snapshot, and any restore below cluster level 6. It records its position in the cluster state, from
+// which any peer can resume. An existing volume is saved in a snapshot first, and cleared where it differs
+// from the backup (docs/internals/backups.md).
 
-import { isDeepStrictEqual } from 'node:util'
-import { ShoalError, toShoalError } from '../../../../common/errors.ts'
+import { toShoalError } from '../../../../common/errors.ts'
 import { mutant } from '../../../../common/mutants.ts'
 import { timeStamp } from '../../../../common/names.ts'
 import { whileTicking } from '../../../../common/ticking.ts'
-import { formatSize } from '../../../../common/units.ts'
-import type { Applied, Command, RestoreStep } from '../../../../data/command.ts'
-import type { ClusterState, PlannedSnapshot, RestoreJobRecord } from '../../../../data/state.ts'
+import type { ClusterState, RestoreJobRecord } from '../../../../data/state.ts'
 import { unwrap } from '../../../../native.ts'
 import { interruptsCopy, startCopy } from '../../../../state/documents/accepted-loss.ts'
-import { toTaskError } from '../../../../state/documents/tasks.ts'
 import { canonicalName } from '../../../../state/exports/held-names.ts'
 import { transferOf } from '../../../../state/exports/transfer-exports.ts'
+import { fillOf } from '../../../../state/fills.ts'
 import { exportsOfVolume } from '../../../../state/lookups.ts'
-import {
-  restoreJobId,
-  snapshotWith,
-  verifyDueMs,
-  verifyJobId,
-  volumeById,
-} from '../../../../state/sites.ts'
+import { restoreJobId, verifyDueMs, verifyJobId, volumeById } from '../../../../state/sites.ts'
 import type { Limit } from '../../../tasks/bandwidth.ts'
 import type { Attempt, Job } from '../../../tasks/job.ts'
 import type { Placement } from '../../../tasks/queues.ts'
 import { Compression } from '../../../volume/compression.ts'
-import { readIndexUsage, refuseFullIndex } from '../../../volume/snapshots/space.ts'
-import { awaitSealed, inBackground, jobExport, type SiteContext } from '../../jobs/job.ts'
-import { type Archive, type Chain, linksOf } from '../format/archive.ts'
-import { type BackupId, fullName, manifestPrefix } from '../format/layout.ts'
+import { inBackground, jobExport, type SiteContext } from '../../jobs/job.ts'
+import { linksOf } from '../format/archive.ts'
+import { fullName } from '../format/layout.ts'
 import { boundsOf, clip, type Range } from '../format/ranges.ts'
 import { DamageLog } from '../history/damage.ts'
 import { inheritLineage } from '../history/lineages.ts'
 import type { Targets } from '../targets/targets.ts'
 import { type Comparison, differingRanges } from './differences.ts'
+import { Filler, fillPlacement } from './filler.ts'
 import { Replay } from './replay.ts'
 import {
-  abandonRestores,
-  groupSizeOf,
-  jointRestores,
-  noteRestored,
-  taskOfRestore,
-} from './restore-task.ts'
+  applyStep,
+  damagedError,
+  describeDamage,
+  failRestore,
+  lossError,
+  presentOf,
+  restoreStep,
+  supersededError,
+  takeSnapshot,
+} from './restore-steps.ts'
+import { groupSizeOf, jointRestores, noteRestored, taskOfRestore } from './restore-task.ts'
 import { digestOf } from './test-restores.ts'
 
 const checkpointMs = 3_000
-
-/** Returns the command that applies a step to the restore of a volume. */
-export function restoreStep(volume: number, change: RestoreStep): Command {
-  return { type: 'change_restore', volume, change }
-}
-
-/** Returns the error for a backup that cannot be restored completely. */
-export function damagedError(name: string, why: string, first = ''): ShoalError {
-  return new ShoalError('would_lose_data', `backup ${name} is damaged`, {
-    why,
-    next: `${first}restore another backup, or what is left of this one: shoal backup restore ${name} NEW --skip-damaged`,
-  })
-}
-
-function vanishedError(source: RestoreJobRecord['source']): ShoalError {
-  const name = fullName(source.target, source)
-  return new ShoalError('not_found', `backup ${name} has been deleted during its restore`, {
-    why: 'another cluster or program also changes this target',
-    next: `restore another backup: shoal backup list ${source.target}/${source.volume}`,
-  })
-}
-
-/**
- * Checks that a backup is not known to restore the wrong data.
- * @throws ShoalError `would_lose_data` if the backup, or one that it builds on, has failed a test restore.
- */
-export async function refuseWrongContent(
-  archive: Archive,
-  id: BackupId,
-  chain: Chain,
-): Promise<void> {
-  const ends = new Map(linksOf(chain).map(({ at }) => [`${at.volume}/${at.chain}`, at]))
-  for (const end of ends.values()) {
-    const notes = [...(await archive.notesOf(end))].filter(([sequence]) => sequence <= end.sequence)
-    if (notes.some(([, texts]) => texts.includes('differs')))
-      throw damagedError(fullName(archive.name, id), 'a test restore has given the wrong content')
-  }
-}
-
-/** Says what an incomplete chain lacks. */
-export function describeDamage(chain: Chain): string {
-  const { sequence, manifest, gaps } = linksOf(chain).find(
-    link => !link.manifest || link.gaps.length > 0,
-  )!
-  if (sequence < 0) return 'the backup of its image, on which it builds, lacks objects'
-  if (!manifest)
-    return `the manifest at position ${sequence} of its chain is missing, unreadable or disputed`
-  return `${manifest.snapshot} lacks the objects for ${formatSize(gaps[0]![1])} at byte ${gaps[0]![0]}`
-}
 
 /**
  * Returns whether a restore has written its whole chain. A member of a group marks that with a
@@ -105,20 +53,9 @@ function isApplied({ position, source }: RestoreJobRecord): boolean {
   return position[0] > source.sequence
 }
 
-/** Returns a restore as `state` has it, unless it has ended. Its volume may have another by now. */
-function presentOf(state: ClusterState, job: RestoreJobRecord): RestoreJobRecord | undefined {
-  const now = state.sites.restores.find(one => one.volume === job.volume && !one.is_done)
-  return isDeepStrictEqual([now?.source, now?.in_place], [job.source, job.in_place])
-    ? now
-    : undefined
-}
-
-function supersededError(): ShoalError {
-  return new ShoalError('conflict', 'the restore has ended, or continues on another peer')
-}
-
 /** Returns where a restore runs. */
-export function restorePlacement(job: RestoreJobRecord): Placement {
+export function restorePlacement(state: ClusterState, job: RestoreJobRecord): Placement {
+  if (fillOf(state, job)) return fillPlacement(state, job)
   return { id: restoreJobId(job), kind: 'restore', destination: job.source.target }
 }
 
@@ -134,14 +71,24 @@ function limitsOf(state: ClusterState, { source }: RestoreJobRecord): Limit[] {
 export class Restorer {
   readonly #context: SiteContext
   readonly #targets: Targets
+  readonly #filler: Filler
 
   constructor(context: SiteContext, targets: Targets) {
     this.#context = context
     this.#targets = targets
+    this.#filler = new Filler(context, targets)
   }
 
   /** Returns the jobs of those `restores` that have work. */
   jobs(state: ClusterState, restores: readonly RestoreJobRecord[]): Job[] {
+    const { serving = [], exclusive = [] } = Object.groupBy(restores, job =>
+      fillOf(state, job) ? 'serving' : 'exclusive',
+    )
+    const filling = serving.flatMap(job => this.#filler.job(state, job) ?? [])
+    return [...filling, ...this.#exclusiveJobs(state, exclusive)]
+  }
+
+  #exclusiveJobs(state: ClusterState, restores: readonly RestoreJobRecord[]): Job[] {
     const { sites } = state
     const endsGroup = (job: RestoreJobRecord) => {
       const members = jointRestores(state, job)
@@ -151,7 +98,7 @@ export class Restorer {
     return restores
       .filter(job => !job.is_done && (!isApplied(job) || endsGroup(job)))
       .map(job => ({
-        ...restorePlacement(job),
+        ...restorePlacement(state, job),
         task: taskOfRestore(state, job)?.id,
         urgency: { bytes: volumeById(state, job.volume).size_bytes },
         volume: job.volume,
@@ -177,7 +124,7 @@ export class Restorer {
     await sessions.run(signal, async transfer => {
       const opened = jobExport(this.#context, transfer)
       for (const member of members) {
-        await this.#apply(member, { step: 'open', export: opened })
+        await applyStep(cluster, member, { step: 'open', export: opened })
         await inheritLineage(cluster, archive, member.source, member.volume)
       }
       await cluster.change(state => {
@@ -203,34 +150,8 @@ export class Restorer {
       if (job.source.digest && (code === 'would_lose_data' || code === 'no_space'))
         return this.#endTest(job, why ? `${message}: ${why}` : message)
       if (code !== 'would_lose_data') throw thrown
-      await this.#fail(job, error)
+      await failRestore(this.#context.cluster, this.#targets, job, error)
     }
-  }
-
-  /** Undoes the restore of a damaged backup. One without a task could not say why, and so keeps trying. */
-  async #fail(job: RestoreJobRecord, damage: ShoalError): Promise<void> {
-    const { source } = job
-    // In a directory that has been unmounted, every object seems to be missing.
-    const archive = await this.#targets.open(source.target)
-    // A deletion begins with the manifest.
-    const left = await archive.manifests.names(manifestPrefix(source))
-    const error = left.some(one => one.snapshot === source.snapshot)
-      ? damage
-      : vanishedError(source)
-    await this.#context.cluster.change(state => {
-      const now = presentOf(state, job)
-      if (!now || !taskOfRestore(state, job)) throw error
-      return abandonRestores(state, now, { state: 'failed', error: toTaskError(error) })
-    })
-  }
-
-  /** Applies a step that names no transfer. @throws ShoalError `conflict` if the restore has ended. */
-  async #apply(job: RestoreJobRecord, step: RestoreStep): Promise<Applied> {
-    const applied = await this.#context.cluster.change(state => {
-      if (!presentOf(state, job)) throw supersededError()
-      return restoreStep(job.volume, step)
-    })
-    return applied!
   }
 
   async #endTest(job: RestoreJobRecord, failure: string | null): Promise<void> {
@@ -243,23 +164,7 @@ export class Restorer {
       subject: `backup target ${source.target}`,
       message: failure ? `${what} has failed: ${failure.slice(0, 250)}` : `${what} has passed`,
     })
-    await this.#apply(job, { step: 'cancel' })
-  }
-
-  /** Takes a snapshot of a restore in place, unless an earlier attempt has. */
-  async #takeSnapshot(
-    job: RestoreJobRecord,
-    { identity }: PlannedSnapshot,
-    step: RestoreStep,
-    signal: AbortSignal,
-  ): Promise<void> {
-    const { cluster } = this.#context
-    await cluster.catchUp()
-    const state = await cluster.state()
-    const record = volumeById(state, job.volume)
-    if (snapshotWith(record, identity)) return
-    refuseFullIndex(state, record.policy, await readIndexUsage(cluster))
-    await awaitSealed(cluster, await this.#apply(job, step), signal)
+    await applyStep(cluster, job, { step: 'cancel' })
   }
 
   async #restore(planned: RestoreJobRecord, attempt: Attempt): Promise<void> {
@@ -269,9 +174,12 @@ export class Restorer {
     const chain = await archive.chain(source)
     await new DamageLog(cluster, archive).addGaps(source, chain)
     if (in_place)
-      await this.#takeSnapshot(planned, in_place.saved, { step: 'save' }, attempt.signal)
+      await takeSnapshot(cluster, planned, in_place.saved, { step: 'save' }, attempt.signal)
     await sessions.run(attempt.signal, async transfer => {
-      await this.#apply(planned, { step: 'open', export: jobExport(this.#context, transfer) })
+      await applyStep(cluster, planned, {
+        step: 'open',
+        export: jobExport(this.#context, transfer),
+      })
       // No earlier attempt can advance any more, so this position is the final one.
       const state = await cluster.state()
       const job = structuredClone(presentOf(state, planned))
@@ -303,7 +211,8 @@ export class Restorer {
       if (in_place?.result) {
         // The next attempt must know the missing ranges of a snapshot that exists.
         await advance(false)
-        await this.#takeSnapshot(
+        await takeSnapshot(
+          cluster,
           planned,
           in_place.result,
           { step: 'seal', transfer },
@@ -336,8 +245,7 @@ export class Restorer {
   async #refuseInterrupted(volume: number): Promise<void> {
     const { cluster } = this.#context
     await cluster.catchUp()
-    if (interruptsCopy(await cluster.state(), [volume]))
-      throw new ShoalError('conflict', 'data was given up during the restore, so it starts again')
+    if (interruptsCopy(await cluster.state(), [volume])) throw lossError()
   }
 
   /** Updates the position and the missing ranges in the job of `restore`. */

@@ -11,6 +11,7 @@ use crate::head::{Head, HeadPhase};
 /// Returns whether nothing in the head's life cycle or its chain needs it to be whole.
 pub(super) fn is_divisible(head: &Head) -> bool {
     head.phase == HeadPhase::Active
+        && head.gate.is_open(&head.cx)
         && !head.cutter.is_running()
         && !head.sweeper.is_done()
         && !head.cx.layers.chain().is_draining

@@ -447,6 +447,7 @@ fn is_for_lanes(event: &HeadEvent) -> bool {
         // The front handles requests and the life cycle, and a lane has its own thread.
         HeadEvent::Granted { .. }
         | HeadEvent::Request { .. }
+        | HeadEvent::Fill { .. }
         | HeadEvent::Expedite { .. }
         | HeadEvent::Abandon { .. }
         | HeadEvent::LiftLimits

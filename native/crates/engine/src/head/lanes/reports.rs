@@ -58,6 +58,7 @@ impl ChainReports {
                 (self.progress.replace(progress) != Some(progress)).then_some(progress)
             }
             ChainReport::Drained(_) => unreachable!("only a whole head drains"),
+            ChainReport::Wanted { .. } => unreachable!("a head is whole during a restore"),
         }
     }
 

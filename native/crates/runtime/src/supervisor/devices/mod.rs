@@ -588,6 +588,7 @@ mod tests {
             recycled: None,
             keeps_snapshots: false,
             expiry: None,
+            fill: None,
             is_cached: false,
             is_handing_over: false,
             fencing: vec![],

@@ -22,6 +22,7 @@ use shoal_types::{DiskId, PgId, PgView, VolumeId};
 
 use super::export_sockets::ExportSockets;
 use super::exports;
+use super::fill_ports::{FillPorts, attempt_of};
 use super::vhost_sockets::VhostSockets;
 use crate::metrics::HeadMetrics;
 use crate::net::Established;
@@ -108,6 +109,7 @@ pub struct Heads {
     avoided_disks: Arc<AvoidedDisks>,
     sockets: ExportSockets,
     vhost_sockets: VhostSockets,
+    fill_ports: FillPorts,
 }
 
 impl Heads {
@@ -123,6 +125,7 @@ impl Heads {
             avoided_disks: Arc::default(),
             sockets: ExportSockets::default(),
             vhost_sockets: VhostSockets::default(),
+            fill_ports: FillPorts::default(),
         }
     }
 
@@ -325,10 +328,29 @@ impl Heads {
                         .remove(&key)
                         .map_or(Followup::FollowChanges(None), Followup::Dispatch);
                 }
-                other => self.execute(volume, other),
+                other => self.execute_with_fills(volume, other),
             }
         }
         followup
+    }
+
+    /// Executes an action, and keeps the port of the volume's restore in line with its head.
+    fn execute_with_fills(&mut self, volume: VolumeId, action: Action) {
+        let followed = match &action {
+            Action::StartHead(key, config) | Action::StartSharedHead { key, config, .. } => {
+                Some((*key, attempt_of(&config.chain)))
+            }
+            Action::Head(key, HeadEvent::Chain { chain, .. }) => Some((*key, attempt_of(chain))),
+            Action::Remove(_) | Action::DropSharedHead { .. } => {
+                self.fill_ports.close(&self.context, volume);
+                None
+            }
+            _ => None,
+        };
+        self.execute(volume, action);
+        if let Some((head, attempt)) = followed {
+            self.fill_ports.follow(&self.context, volume, head, attempt);
+        }
     }
 
     fn execute(&mut self, volume: VolumeId, action: Action) {

@@ -322,8 +322,11 @@ impl IoThread {
 
     fn add_port(&mut self, new: NewPort) {
         let opened = VolumeChange::Opened { port: new.key, volume: new.volume };
+        let is_for_clients = !matches!(new.route, volumes::NewRoute::Fill { .. });
         self.volumes.add(new, self.context.now_us);
-        self.announce(opened);
+        if is_for_clients {
+            self.announce(opened);
+        }
     }
 
     /// Removes a port. The front ends receive the results of its requests first, including those of

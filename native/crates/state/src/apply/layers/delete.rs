@@ -73,6 +73,7 @@ impl LayerHandler<'_> {
         volume.schedules = Vec::new();
         volume.sweeps = Sweeps::default();
         volume.cancel_flatten();
+        volume.fill = None;
         if volume_has_snapshots {
             self.collect_snapshots(id)
         } else {
@@ -112,13 +113,14 @@ impl LayerHandler<'_> {
     /// Replaces the top layer by an empty one on the snapshot. The volume keeps its size and its
     /// later snapshots (rule S14).
     pub(crate) fn rollback(&mut self, id: VolumeId, snapshot: SnapshotId) -> Outcome {
-        self.claims().check_claims(id, Action::Modify)?;
+        self.claims().check_claims(id, Action::Revert)?;
         let layer = self.volumes.sealed(id, snapshot)?.layer;
         self.volumes.check_space_for_top(self.journal, id)?;
         self.history.check_inventory_closed()?;
         self.claims().check_claims(id, Action::RollBack)?;
         check_room_for_layer(&self.volumes[&id])?;
         self.roll_back(id, layer);
+        self.drop_fill(id);
         Ok(Applied::Done)
     }
 

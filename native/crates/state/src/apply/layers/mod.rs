@@ -19,7 +19,7 @@ use shoal_types::{HeadEpoch, LayerId, VolumeId};
 
 use crate::apply::handlers::LayerHandler;
 use crate::tables::placements;
-use crate::{Applied, Fault, Kind, LayerReport, Outcome, Rejection, Volume};
+use crate::{Applied, Fault, Fill, Kind, LayerReport, Outcome, Rejection, Volume};
 
 impl LayerHandler<'_> {
     /// Applies a head's report. Only the newest head may report, because its successor has begun
@@ -46,6 +46,11 @@ impl LayerHandler<'_> {
             LayerReport::Flattened { root } => self.finish_flatten(id, root),
             LayerReport::Drained { epoch } => self.switch_policy(id, epoch),
             LayerReport::Reversed { top } => self.advance_reversal(id, top),
+            LayerReport::Wanted { offset, length } => {
+                if let Some(fill) = &mut self.volumes.volume_mut(id).fill {
+                    fill.add_wanted((offset, length));
+                }
+            }
             LayerReport::Progress { progress } => {
                 let volume = self.volumes.volume_mut(id);
                 match volume.next_sweep() {
@@ -100,8 +105,18 @@ impl LayerHandler<'_> {
             && volume.attachments.is_empty()
             && (must_cut()
                 || volume.is_draining()
+                || volume.fill.as_ref().and_then(Fill::copying_peer).is_some()
                 || self.losses.permitted_sweep(volume).is_some()
                 || !volume.fencing.is_empty())
+    }
+
+    /// Ends the restore of a volume that serves clients, if it has one, because its content is replaced.
+    pub(crate) fn drop_fill(&mut self, id: VolumeId) {
+        if self.volumes[&id].fill.is_some() {
+            self.volumes.volume_mut(id).fill = None;
+            self.sites.restores.retain(|job| job.volume != id);
+            self.update_job(id);
+        }
     }
 
     pub(crate) fn flatten(&mut self, id: VolumeId) -> Outcome {

@@ -99,7 +99,7 @@ impl SiteHandler<'_> {
         Ok(())
     }
 
-    fn check_sealed(&self, id: VolumeId, planned: &PlannedSnapshot) -> Checked {
+    pub(super) fn check_sealed(&self, id: VolumeId, planned: &PlannedSnapshot) -> Checked {
         check(
             Kind::Restore,
             Fault::State,

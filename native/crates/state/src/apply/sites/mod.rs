@@ -1,7 +1,8 @@
 //! Applies the commands with which a job writes to a volume: here those of a restore
-//! (`docs/internals/formats/backup-target.md`), in `in_place` what an existing volume adds to them, and
-//! in `mirrors` those of a mirror.
+//! (`docs/internals/formats/backup-target.md`), in `in_place` what an existing volume adds to them, in
+//! `fills` those with which a volume serves clients meanwhile, and in `mirrors` those of a mirror.
 
+mod fills;
 mod in_place;
 mod mirrors;
 
@@ -76,13 +77,23 @@ impl SiteHandler<'_> {
                 let result = in_place.and_then(|plan| plan.result).ok_or_else(wrong_state)?;
                 return self.begin_planned(id, &result);
             }
+            RestoreStep::Serve { is_on_demand, skips_damage } => {
+                return self.serve(at, *is_on_demand, *skips_damage);
+            }
+            RestoreStep::Claim { writer, restarts } => {
+                return self.claim_fill(at, *writer, *restarts);
+            }
+            RestoreStep::Fill { .. } => return self.advance_fill(at, step),
+            RestoreStep::Finish {} => return self.finish_fill(at),
             RestoreStep::Open { export } => {
+                self.check_not_serving(id)?;
                 if let Some(plan) = &in_place {
                     return self.open_in_place(id, plan, export);
                 }
                 return self.attachment_handler().export_for_job(id, export);
             }
             RestoreStep::Advance { transfer, position, missing, is_done } => {
+                self.check_not_serving(id)?;
                 self.check_open(id, *transfer)?;
                 check(Kind::Restore, Fault::Count, missing.len() <= MISSING_RANGES_MAX)?;
                 // The volume of a test restore is never released.
@@ -95,6 +106,7 @@ impl SiteHandler<'_> {
                 job.position = *position;
                 job.missing.clone_from(missing);
                 if *is_done {
+                    self.attachment_handler().fence_job_exports(id);
                     self.finish_restore(at);
                 }
             }
@@ -102,16 +114,23 @@ impl SiteHandler<'_> {
                 check_status(Kind::Restore, status)?;
                 self.sites.restores[at].status.clone_from(status);
             }
-            RestoreStep::Cancel {} => match &in_place {
-                Some(plan) => {
-                    self.undo_in_place(id, plan)?;
-                    self.sites.restores.remove(at);
-                }
-                None => {
-                    self.attachment_handler().fence_job_exports(id);
-                    self.volume_handler().discard_incomplete(id);
-                }
-            },
+            RestoreStep::Cancel {} => return self.cancel_restore(at),
+        }
+        Ok(Applied::Done)
+    }
+
+    fn cancel_restore(&mut self, at: usize) -> Outcome {
+        let RestoreJob { volume: id, in_place, source, .. } = self.sites.restores[at].clone();
+        if self.has_clients(at) {
+            return self.serve(at, true, source.skips_damage);
+        }
+        if let Some(plan) = &in_place {
+            self.undo_in_place(id, plan)?;
+            self.sites.restores.remove(at);
+            self.layer_handler().drop_fill(id);
+        } else {
+            self.attachment_handler().fence_job_exports(id);
+            self.volume_handler().discard_incomplete(id);
         }
         Ok(Applied::Done)
     }
@@ -129,7 +148,6 @@ impl SiteHandler<'_> {
         job.is_done = true;
         job.status = JobStatus::default();
         let RestoreJob { volume: id, source, missing, in_place, .. } = job.clone();
-        self.attachment_handler().fence_job_exports(id);
         let name = match in_place.and_then(|plan| plan.result) {
             Some(snapshot) => format!("{}@{}", self.volumes[&id].name, snapshot.name),
             None => self.volumes[&id].name.clone(),

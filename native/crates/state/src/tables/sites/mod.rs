@@ -99,6 +99,10 @@ impl Sites {
                 job.position == (0, 0) && volumes[&job.volume].attachments.is_empty();
             ensure(is_saved || is_untouched, "a restore overwrites only what it has saved")?;
         }
+        for volume in volumes.values().filter(|volume| volume.fill.is_some()) {
+            let is_its_own = |job: &RestoreJob| job.volume == volume.id && !job.is_done;
+            ensure(self.restores.iter().any(is_its_own), "a volume that lacks data has a restore")?;
+        }
         for mirror in &self.mirrors {
             let state = &mirror.state;
             let may_be_attached = state.role == MirrorRole::Primary || state.incoming.is_some();

@@ -63,6 +63,7 @@ impl Volumes {
             keeps_snapshots: false,
             is_cached: placement.policies()[&policy].caches,
             expiry: None,
+            fill: None,
         };
         self.add(volume)
     }
@@ -73,6 +74,9 @@ impl Volumes {
         if volume.attachment_of(peer).is_none() {
             volume.job = None;
             volume.generation += 1;
+            if let Some(fill) = &mut volume.fill {
+                fill.is_used = true;
+            }
             let generation = volume.generation;
             volume.attachments.push(Attachment::new(peer, generation, Via::Export));
         }

@@ -67,7 +67,8 @@ impl Volumes {
         keep_ms: Option<u64>,
     ) -> Outcome {
         let volume = self.changeable(id)?;
-        if keep_ms.is_some() && volume.parent.is_none() && volume.expiry.is_none() {
+        let is_copy = volume.parent.is_some() || volume.is_on_demand();
+        if keep_ms.is_some() && !is_copy && volume.expiry.is_none() {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::NoParent });
         }
         let set_ms = journal.time_ms();

@@ -8,6 +8,7 @@
 mod cache;
 mod decryptions;
 mod direct_reads;
+mod fills;
 mod forwarded;
 mod heads;
 mod lanes;
@@ -31,6 +32,7 @@ use shoal_types::{PgView, VolumeId, earliest};
 pub use cache::CacheDevice;
 use cache::CacheIo;
 use decryptions::{Decryption, Decryptions};
+use fills::{FillRequests, is_fill};
 pub use heads::NewHead;
 use heads::{HeadTable, Requester};
 use lanes::{Balancer, LanePost, LaneTable, is_lane};
@@ -125,6 +127,7 @@ pub struct Volumes {
     network: Network,
     cache: CacheIo,
     decryptions: Decryptions,
+    fills: FillRequests,
     /// The memory for the data of lent writes.
     pool: BufferPool,
     /// The requests that were decrypted, or were refused before they reached a head or a forwarder.
@@ -151,6 +154,7 @@ impl Volumes {
             cache: CacheIo::new(parts.pool.clone()),
             pool: parts.pool.clone(),
             network: Network::new(conns, parts.links, parts.shared_links, parts.pool),
+            fills: FillRequests::default(),
             finished: VecDeque::new(),
             notices: parts.notices,
             slow: parts.slow,
@@ -175,6 +179,10 @@ impl Volumes {
             Route::Forwarder { .. } => {
                 self.shared.dispatch(now_us, port, SharedEvent::Request { op_id, op });
             }
+            Route::Fill { head, attempt } => {
+                let op_id = self.fills.begin(port, op_id);
+                self.heads.dispatch(now_us, head, HeadEvent::Fill { op_id, attempt, op });
+            }
         }
     }
 
@@ -183,7 +191,7 @@ impl Volumes {
     pub fn lend(&mut self, port: PortKey, op_id: u64, loan: Loan, context: &mut IoContext) {
         let declined = match self.ports.get(port).map(|port| port.route) {
             Some(Route::Head(head)) => self.heads.lend(context.now_us, head, op_id, loan),
-            Some(Route::Forwarder { .. }) | None => Some(loan),
+            Some(Route::Forwarder { .. } | Route::Fill { .. }) | None => Some(loan),
         };
         if let Some(loan) = declined {
             match loan.into_op(&self.pool) {
@@ -293,6 +301,7 @@ impl Volumes {
                 let others = others + self.decryptions.len();
                 // The admission of a shared volume must have all results before its head is dropped.
                 if let Requester::Clients(port) = self.heads.requester(key)
+                    && !is_fill(op_id)
                     && let Some(thread) = conns.thread_for_task(read.blocks(), others)
                 {
                     conns.run(
@@ -308,6 +317,10 @@ impl Volumes {
                         context,
                     );
                 }
+            }
+            HeadCommand::Complete { op_id, result, trace } if is_fill(op_id) => {
+                let (port, op_id) = self.fills.end(op_id)?;
+                return Some(Finished { port, op_id, verdict: Verdict::Done(result), trace });
             }
             HeadCommand::Complete { op_id, result, trace } => match self.heads.requester(key) {
                 Requester::Clients(port) => {
@@ -436,6 +449,7 @@ impl Volumes {
                 self.shared.add(key, volume, *shared);
                 Route::Forwarder { previous }
             }
+            NewRoute::Fill { head, attempt } => Route::Fill { head, attempt },
         };
         self.ports.insert(key, volume, name, metrics, route);
     }
@@ -455,6 +469,9 @@ impl Volumes {
     /// Makes the exclusive head of a port fail its requests at once, even if it was never granted. The
     /// supervisor stops a forwarder itself before it removes the port.
     pub fn close(&mut self, port: PortKey, now_us: u64) {
+        for op_id in self.fills.close(port) {
+            self.refuse(port, op_id, ClientError::Fenced);
+        }
         if let Some(head) = self.ports.get(port).and_then(|port| port.route.exclusive_head()) {
             self.heads.dispatch(now_us, head, HeadEvent::Close { deadline_us: 0 });
         }
@@ -632,7 +649,9 @@ impl Volumes {
         let Some(route) = self.ports.get(port).map(|port| port.route) else { return false };
         let status = self.status(port, route);
         let accepts_writes = match route {
-            Route::Head(_) => status.pgs_active == status.pgs && status.pgs_below_min == 0,
+            Route::Head(_) | Route::Fill { .. } => {
+                status.pgs_active == status.pgs && status.pgs_below_min == 0
+            }
             Route::Forwarder { .. } => self.shared.is_joined(port),
         };
         let waited_us = now_us.saturating_sub(status.oldest_arrived_us);
@@ -647,7 +666,7 @@ impl Volumes {
 
     fn status(&self, port: PortKey, route: Route) -> HeadStatus {
         match route {
-            Route::Head(head) => self.heads.status(head),
+            Route::Head(head) | Route::Fill { head, .. } => self.heads.status(head),
             Route::Forwarder { .. } => self.shared.status(port, &self.heads),
         }
     }

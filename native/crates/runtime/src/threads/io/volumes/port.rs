@@ -34,6 +34,8 @@ pub enum NewRoute {
     Head(Box<NewHead>),
     /// The forwarder of a shared volume.
     Forwarder(Box<NewShared>),
+    /// The head of another port, for one attempt of the restore that is filling its volume.
+    Fill { head: HeadKey, attempt: u64 },
 }
 
 /// Where a port's requests go.
@@ -45,6 +47,11 @@ pub(super) enum Route {
     Forwarder {
         previous: Option<HeadKey>,
     },
+    /// The port belongs to a restore, and has no clients.
+    Fill {
+        head: HeadKey,
+        attempt: u64,
+    },
 }
 
 impl Route {
@@ -53,6 +60,7 @@ impl Route {
         match self {
             Self::Head(head) => Some(head),
             Self::Forwarder { previous } => previous,
+            Self::Fill { .. } => None,
         }
     }
 }
@@ -65,7 +73,7 @@ pub(super) struct Port {
     pub is_divided: bool,
 }
 
-/// The ports of one I/O thread. A volume has at most one.
+/// The ports of one I/O thread. A volume has at most one for its clients, and one for its restore.
 #[derive(Default)]
 pub struct Ports {
     by_key: BTreeMap<PortKey, Port>,
@@ -101,8 +109,10 @@ impl Ports {
         self.by_key.get(&key)
     }
 
+    /// Iterates over the ports of clients.
     pub(super) fn iter(&self) -> impl Iterator<Item = (PortKey, &Port)> {
-        self.by_key.iter().map(|(key, port)| (*key, port))
+        let all = self.by_key.iter().map(|(key, port)| (*key, port));
+        all.filter(|(_, port)| !matches!(port.route, Route::Fill { .. }))
     }
 
     pub(super) fn insert(

@@ -61,6 +61,8 @@ pub struct ExportDirectory {
 struct Table {
     by_name: BTreeMap<String, ExportTarget>,
     names: HashMap<PortKey, String>,
+    /// The exports of restores, by name. They are neither listed nor found by their volume.
+    fills: HashMap<String, ExportTarget>,
 }
 
 impl Table {
@@ -99,9 +101,20 @@ impl ExportDirectory {
         self.write().remove(port)
     }
 
+    /// Adds the export through which a restore writes. Only its exact name selects it.
+    pub fn insert_fill(&self, target: ExportTarget) {
+        self.write().fills.insert(target.export.name.clone(), target);
+    }
+
+    /// Removes the export of a restore.
+    pub fn remove_fill(&self, port: PortKey) {
+        self.write().fills.retain(|_, target| target.port != port);
+    }
+
     /// Looks up an export by its canonical name.
     pub fn get(&self, name: &str) -> Option<ExportTarget> {
-        self.read().by_name.get(name).cloned()
+        let table = self.read();
+        table.by_name.get(name).or_else(|| table.fills.get(name)).cloned()
     }
 
     /// Looks up an export by its canonical or its plain name. While volumes are being renamed, two may
@@ -140,7 +153,8 @@ impl ExportDirectory {
 
     /// Returns whether the port is exported.
     pub fn has(&self, port: PortKey) -> bool {
-        self.read().names.contains_key(&port)
+        let table = self.read();
+        table.names.contains_key(&port) || table.fills.values().any(|target| target.port == port)
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Table> {
@@ -163,6 +177,9 @@ impl Exports for ExportDirectory {
 
     /// Looks up an export. The empty name selects the only export, if there is exactly one.
     fn find(&self, name: &str) -> Result<Export, LookupError> {
+        if let Some(target) = self.read().fills.get(name) {
+            return Ok(target.export.clone());
+        }
         if !name.is_empty() {
             return self.resolve(name).ok_or(LookupError::Unknown)?.open_as(name);
         }
@@ -276,6 +293,27 @@ mod tests {
             assert_eq!(socket.find(""), Err(LookupError::Ambiguous));
             assert!(socket.find("a~1").is_ok());
         }
+    }
+
+    #[test]
+    fn only_the_control_process_can_select_the_export_of_a_restore() {
+        let directory = Arc::new(ExportDirectory::default());
+        directory.insert(target("a~1", 1));
+        let ids = ExportIds { is_off_common_socket: true, ..ExportIds::default() };
+        directory.insert_fill(ExportTarget {
+            ids,
+            volume: VolumeId(1),
+            ..target("restore/1/f", 2)
+        });
+        assert!(directory.find("restore/1/f").is_ok());
+        assert_eq!(all(&directory), [("a~1".to_owned(), 1)]);
+        let single = SingleExport { directory: directory.clone(), volume: VolumeId(1) };
+        for socket in [&CommonExports { directory: directory.clone() } as &dyn Exports, &single] {
+            assert_eq!(socket.find("restore/1/f"), Err(LookupError::Unknown));
+            assert_eq!(socket.find("").map(|export| export.name), Ok("a~1".to_owned()));
+        }
+        directory.remove_fill(PortKey(2));
+        assert!(directory.find("restore/1/f").is_err());
     }
 
     #[test]
