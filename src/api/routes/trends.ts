@@ -60,7 +60,8 @@ export const trendRoutes = {
       const { range = 'hour', volume, project = null } = input.query
       if (volume === undefined) await requireOwnProject(input, project)
       const subject = await subjectOf(input)
-      return atRecorder(input, ioEndpoint, () => input.services.trends.io(range, subject))
+      const read = () => input.services.trends.io(range, subject, input.caller.prefix)
+      return atRecorder(input, ioEndpoint, read)
     },
   ),
   'trend.minute': define(

@@ -16,6 +16,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { Loops } from '../../../src/common/loop.ts'
 import type { ClusterPort } from '../../../src/data/cluster-port.ts'
+import { withDocument } from '../../../src/data/documents.ts'
 import { parseDriveIdentity } from '../../../src/disk/drive-identity.ts'
 import { copyPeriods, offerPeriods } from '../../../src/services/monitoring/trends/catch-up.ts'
 import { TrendDatabase } from '../../../src/services/monitoring/trends/database.ts'
@@ -30,6 +31,7 @@ import {
 import { forecast, ioColumns } from '../../../src/services/monitoring/trends/series.ts'
 import type { CallDatabase } from '../../../src/services/monitoring/trends/store.ts'
 import { Trends } from '../../../src/services/monitoring/trends/trends.ts'
+import { type Project, projects } from '../../../src/state/documents/projects.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { recordMinute, wholeMinute } from '../../helpers/fixtures/recorded-minutes.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
@@ -57,12 +59,12 @@ function minuteOf(index: number, iops = 100, us = 1_000, silent: string[] = []):
 }
 
 /** Starts the service with its real thread, in a cluster whose time is that of the clock plus `startMs`. */
-function startTrends(name: string, startMs = 0, lateMs = 0) {
+function startTrends(name: string, startMs = 0, lateMs = 0, now = state) {
   const clock = new SteppedClock(500)
   const loops = new Loops(clock, pino({ level: 'silent' }))
   const nowMs = async () => startMs + clock.nowMs()
   const trends = new Trends({
-    cluster: { state: async () => state, nowMs } as unknown as ClusterPort,
+    cluster: { state: async () => now, nowMs } as unknown as ClusterPort,
     clock,
     files: filesOf(name),
     selfId: () => 1,
@@ -242,8 +244,49 @@ test('a failed save is a warning that ends soon, loses no minute, and a damaged 
     await clock.pass(11_000)
     await until('the end of the failure', () => loops.failures().length === 0)
     assert.is((await trends.minute(0, db, null)).seconds, 5)
-    const future = await trends.minute(dayMs, db, null).catch(error => error.next)
-    assert.is(future, 'choose a time in the past')
+    const future = await trends.minute(dayMs, db, null).catch(error => error)
+    assert.is(future.next, 'choose a time in the past')
+    // A time of day would be in another zone than the one that the caller has typed.
+    assert.match(future.why, /^it is 23h\d+m ahead of the cluster's time$/)
+  } finally {
+    await stop()
+  }
+})
+
+/** Returns a cluster with the projects `shop` and `lab`, in which the volume `db` has another name. */
+function stateWith(volumeName: string) {
+  let result = threePeers()
+  result.volumes.push(makeVolume(1, volumeName))
+  // A project of a release before 3.0 has no ID.
+  for (const { name, id } of [{ name: 'shop' }, { name: 'lab', id: 7 }]) {
+    const project = { name, prefix: `${name}-`, id, policies: null } as Project
+    result = withDocument(result, projects.write(result, name, project))
+  }
+  return result
+}
+
+test('a project does not get what its volume has done in another project', async () => {
+  const database = new TrendDatabase(filesOf('trends.db'), state.cluster_id)
+  for (const [index, name] of ['shop-db', 'shop-db', 'db', 'lab-old', 'lab-db'].entries()) {
+    const us = name === 'shop-db' ? 7_777 : 9_000
+    const volumes = { [name]: { iops: 100 + index, us, longestUs: us } }
+    database.put([recordMinute(stateWith(name), index, wholeMinute({ volumes }))])
+  }
+  database.tidy(summaryMs)
+  database.close()
+  const { trends, stop } = startTrends('trends.db', 10 * minuteMs, 0, stateWith('lab-db'))
+  const chart = async (range: 'hour' | 'month', prefix: string | null) =>
+    (await trends.io(range, db, prefix)).write_iops
+  try {
+    assert.equal(await chart('hour', null), [100, 101, 102, 103, 104])
+    assert.equal(await chart('hour', 'lab-'), [null, null, 102, 103, 104])
+    assert.equal([await chart('month', null), await chart('month', 'lab-')], [[102], [null]])
+    const { stats, slowest } = await trends.minute(0, { kind: 'cluster', id: 0 }, 'lab-')
+    assert.equal([stats.volumes, stats.total.write.iops, slowest], [[], 0, []])
+    const [foreign] = (await trends.minute(0, db, 'lab-')).verdicts
+    assert.match(foreign!.summary, 'lab-db belonged to another project then')
+    const [own] = (await trends.minute(4 * minuteMs, db, 'lab-')).verdicts
+    assert.is(own!.usual_us, 9_009)
   } finally {
     await stop()
   }

@@ -28,6 +28,7 @@ function makeState(): ClusterState {
   const state = threePeers()
   state.policies.push({ ...makePolicy(2, 'apart', 1), pgs: [makePg(0, [addDisk(state, 3)])] })
   state.volumes.push(makeVolume(1, 'shop-db'), makeVolume(2, 'batch'), makeVolume(3, 'far', 2))
+  for (const volume of state.volumes) volume.created_ms = 0
   return state
 }
 
@@ -221,6 +222,17 @@ test('the past follows a volume by its ID, and a later owner of its name does no
       one => one.name,
     )
   assert.equal([names(null), names('shop-')], [['shop-db~1', 'renamed'], []])
+})
+
+test('a volume that was created later gets no verdict about the earlier owner of its name', () => {
+  const now = makeState()
+  now.volumes = [{ ...makeVolume(9, 'shop-db'), created_ms: 700_000 }]
+  const [verdict] = viewOf(wholeMinute(slowDisk), {
+    focus: { kind: 'volume', id: 9 },
+    now,
+  }).verdicts
+  assert.is(verdict!.cause, 'unknown')
+  assert.is(verdict!.summary, 'The recording cannot tell: the present shop-db was created later.')
 })
 
 test.run()

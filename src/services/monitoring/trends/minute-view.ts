@@ -8,6 +8,7 @@ import { eventsWithin, withNamedSubjects } from '../../cluster/event-subjects.ts
 import { sum } from '../../cluster/stats/activity.ts'
 import { type Delay, delayOf } from '../../cluster/stats/delay.ts'
 import type { Io, StatsView } from '../../cluster/stats/stats-view.ts'
+import { foreignTo, withoutForeign } from './ownership.ts'
 import {
   type Details,
   type Figures,
@@ -15,6 +16,7 @@ import {
   findFigures,
   keyOf,
   mergeFigures,
+  minuteMs,
   type Period,
   peakUs,
   projectSubject,
@@ -40,6 +42,7 @@ export class MinutePresenter {
   readonly #minute: Period
   readonly #focus: Subject
   readonly #prefix: string | null
+  readonly #isForeign: (figures: Figures) => boolean
   readonly #names: Naming
   /** The volumes that the caller may see. */
   readonly #volumes: Figures[]
@@ -50,7 +53,8 @@ export class MinutePresenter {
     this.#minute = minute
     this.#focus = focus
     this.#prefix = prefix
-    this.#names = namingOf(state, minute, prefix)
+    this.#isForeign = foreignTo(state, prefix)
+    this.#names = namingOf(state, minute, prefix, this.#isForeign)
     this.#volumes = this.#ofKind('volume').filter(one => this.#names.volume(one.id) !== undefined)
   }
 
@@ -69,7 +73,8 @@ export class MinutePresenter {
   /** Returns the view. `compared` has the `comparedSubjects` of the judged volumes. */
   view(compared: readonly Period[], requestedTasks: Details['tasks']): MinuteView {
     const { time_ms, seconds, details } = this.#minute
-    const verdicts = this.judged().map(id => this.#verdict(compared, id))
+    const readable = compared.map(one => withoutForeign(one, this.#isForeign))
+    const verdicts = this.judged().map(id => this.#noVerdict(id) ?? this.#verdict(readable, id))
     const tasks = [...(this.#prefix === null ? (details?.tasks ?? []) : []), ...requestedTasks]
     const events = details?.events ?? []
     const visible = this.#prefix === null ? events : eventsWithin(this.#prefix, this.#state, events)
@@ -91,6 +96,31 @@ export class MinutePresenter {
     const isInFocus = (disk: Figures) => (kind === 'disk' ? disk.id : disk.peer) === id
     const disks = new Set(this.#ofKind('disk').flatMap(one => (isInFocus(one) ? one.id : [])))
     return this.#volumes.filter(one => disks.has(one.disk) || (kind === 'peer' && one.peer === id))
+  }
+
+  /** Returns the answer for a volume that did not exist in this minute, or was not the caller's. */
+  #noVerdict(id: number): VerdictView | null {
+    const volume = this.#state.volumes.find(one => one.id === id)
+    if (!volume) return null
+    const own = findFigures(this.#minute, { kind: 'volume', id })
+    const isAbsent = own
+      ? this.#isForeign(own)
+      : volume.created_ms >= this.#minute.time_ms + minuteMs
+    if (!isAbsent) return null
+    const why = own
+      ? `${volume.name} belonged to another project then`
+      : `the present ${volume.name} was created later`
+    return {
+      volume: volume.name,
+      cause: 'unknown',
+      summary: `The recording cannot tell: ${why}.`,
+      next: null,
+      mean_us: null,
+      usual_us: null,
+      delay: null,
+      neighbours: [],
+      nearby_ms: null,
+    }
   }
 
   #verdict(compared: readonly Period[], id: number): VerdictView {
@@ -225,10 +255,16 @@ function totalOf(volumes: readonly Figures[]): Figures {
 }
 
 /**
- * A token with a prefix sees the volumes that have that prefix now. A recorded name proves nothing, because
- * another customer may have had the prefix then.
+ * A token with a prefix sees the volumes that have that prefix now, and were in no other project then. A
+ * recorded name proves nothing, because another customer may have had the prefix.
  */
-function namingOf(state: ClusterState, minute: Period, prefix: string | null): Naming {
+function namingOf(
+  state: ClusterState,
+  minute: Period,
+  prefix: string | null,
+  isForeign: (figures: Figures) => boolean,
+): Naming {
+  const foreign = new Set(minute.figures.filter(isForeign).map(one => one.id))
   const volumes = new Map([...state.volumes, ...state.readers].map(one => [one.id, one.name]))
   const peers = new Map(state.peers.map(one => [one.id, one.name]))
   const owners = new Map<Figures['id'], number>(state.disks.map(one => [one.id, one.peer]))
@@ -238,7 +274,7 @@ function namingOf(state: ClusterState, minute: Period, prefix: string | null): N
   return {
     volume: id => {
       const name = volumes.get(Number(id))
-      if (prefix !== null) return name?.startsWith(prefix) ? name : undefined
+      if (prefix !== null) return name?.startsWith(prefix) && !foreign.has(id) ? name : undefined
       return name ?? `${recorded({ kind: 'volume', id })}~${id}`
     },
     peer,

@@ -71,7 +71,10 @@ const ofSlowestSample = [
   'copying',
 ] as const
 
-/** All figures. `peak_minute` is the minute of the period, from 0, that had the highest peak. */
+/**
+ * All figures. `peak_minute` is the minute of the period, from 0, that had the highest peak. `project` is the
+ * `projectFigure` of a volume, or -1 if it was in several projects.
+ */
 export const figureNames = [
   ...sums,
   ...maxima,
@@ -79,6 +82,7 @@ export const figureNames = [
   'read_mean_us',
   'write_mean_us',
   'peak_minute',
+  'project',
 ] as const
 
 /** The figures of one subject in one period. All are integers, and 0 where they do not apply. */
@@ -121,7 +125,7 @@ export interface Period extends Stamp {
   /** Volumes and projects without I/O have none. */
   figures: Figures[]
   space: Space | null
-  /** Whether volumes with I/O may be missing from `figures`, which only release 3.0 has done. */
+  /** Whether volumes with I/O may be missing from `figures`. Release 3.0 has omitted some. */
   is_truncated: boolean
   details?: Details
   /**
@@ -184,6 +188,8 @@ export function mergeFigures(earlier: Figures, later: Figures): Figures {
     merged[mean] = totalUs === 0 ? 0 : Math.round(totalUs / merged[ops])
   }
   merged.peak_minute = (peakUs(later) > peakUs(earlier) ? later : earlier).peak_minute
+  const project = earlier.project || later.project
+  merged.project = later.project === 0 || later.project === project ? project : -1
   return merged
 }
 

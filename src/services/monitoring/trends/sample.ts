@@ -12,6 +12,7 @@ import { attachedVolumes } from '../../../state/volume-subsets.ts'
 import { type Activity, sum, type VolumeActivity } from '../../cluster/stats/activity.ts'
 import { singleDiskShareMin } from '../../cluster/stats/delay.ts'
 import { longestUs, type PeerReport, quantileUs } from '../../cluster/stats/stats-view.ts'
+import { projectFigure } from './ownership.ts'
 import {
   type Details,
   type Figures,
@@ -86,6 +87,8 @@ export function sampleOf(measurement: Measurement): Sample {
   const describeWaits = waitDescriber(measurement, disks, pools, copies)
   const usesByPeer = Map.groupBy(uses, one => one.peer)
   const projectOf = projectLookup(state)
+  const ofVolume = (figures: Figures, { name }: VolumeRecord) =>
+    named({ ...figures, project: projectFigure(projectOf(name)) }, name)
   const figures = [
     totalOf({ kind: 'cluster', id: 0 }, uses),
     ...disks,
@@ -95,11 +98,11 @@ export function sampleOf(measurement: Measurement): Sample {
     }),
     ...uses.map(use => {
       const total = totalOf({ kind: 'volume', id: use.volume.id }, [use])
-      return named({ ...total, ...describeWaits(use) }, use.volume.name)
+      return ofVolume({ ...total, ...describeWaits(use) }, use.volume)
     }),
     ...unmeasured(state, new Set(replies.map(one => one.peer))).map(({ volume, peer }) => {
       const known = { peer, policy: volume.policy, missing_s: Math.round(seconds) }
-      return named(figuresOf({ kind: 'volume', id: volume.id }, known), volume.name)
+      return ofVolume(figuresOf({ kind: 'volume', id: volume.id }, known), volume)
     }),
     ...[...Map.groupBy(uses, one => projectOf(one.volume.name))].flatMap(([project, own]) =>
       project ? named(totalOf(projectSubject(projectKey(project)), own), project.name) : [],

@@ -2,12 +2,14 @@
 // recorder, the database and their loops, and answers queries about the past.
 
 import type { Clock } from '../../../common/clock.ts'
+import { formatDuration } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import type { Loops } from '../../../common/loop.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import { copyPeriods, offerPeriods, type PeriodQuery, type PeriodReply } from './catch-up.ts'
 import type { TrendFiles } from './database.ts'
 import { MinutePresenter, type MinuteView } from './minute-view.ts'
+import { foreignTo, withoutForeign } from './ownership.ts'
 import {
   type Details,
   keyOf,
@@ -89,9 +91,15 @@ export class Trends {
     return isRecorder ? [] : this.#otherRecorders(state)
   }
 
-  /** Returns the recorded I/O of `subject` in a range of time. */
-  async io(range: Range, subject: Subject) {
-    return ioColumns(await this.#periods(range, [subject]), range, subject)
+  /** Returns the recorded I/O of `subject` in a range of time. A `prefix` hides that in other projects. */
+  async io(range: Range, subject: Subject, prefix: string | null = null) {
+    const isForeign = foreignTo(await this.#init.cluster.state(), prefix)
+    const periods = await this.#periods(range, [subject])
+    return ioColumns(
+      periods.map(one => withoutForeign(one, isForeign)),
+      range,
+      subject,
+    )
   }
 
   /**
@@ -228,15 +236,18 @@ export class Trends {
   }
 }
 
+/** The error names no time of day, because the caller's time zone is unknown here. */
 function notRecorded(atMs: number, nowMs: number, oldestMs: number | null): ShoalError {
-  const iso = (ms: number) => new Date(startOf(ms, minuteMs)).toISOString()
+  const until = (ms: number) => formatDuration(ms - startOf(atMs, minuteMs))
   const error = (why: string, next: string) =>
-    new ShoalError('not_found', `there is no recording of the minute at ${iso(atMs)}`, {
-      why,
-      next,
-    })
-  if (atMs > nowMs) return error(`the cluster's time is ${iso(nowMs)}`, 'choose a time in the past')
+    new ShoalError('not_found', 'there is no recording of that minute', { why, next })
+  if (atMs > nowMs)
+    return error(
+      `it is ${formatDuration(atMs - nowMs)} ahead of the cluster's time`,
+      'choose a time in the past',
+    )
   if (oldestMs === null) return error('nothing has been recorded yet', 'try again in a minute')
-  if (atMs < oldestMs) return error(`the minutes begin at ${iso(oldestMs)}`, 'choose a later time')
+  if (atMs < oldestMs)
+    return error(`the recording begins ${until(oldestMs)} later`, 'choose a later time')
   return error('no peer that records was running', 'see what happened then: shoal event list')
 }
