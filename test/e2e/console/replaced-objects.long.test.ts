@@ -127,7 +127,7 @@ for (const [page, { create, remove }] of Object.entries(kinds)) {
     )
     // The snapshot that the schedule takes has another name each time.
     for (const label of labels.filter(one => !/@(?!s$)/.test(one))) {
-      if (hasSnapshot !== /@|^Remove schedule/.test(label)) {
+      if (hasSnapshot !== /@|^(Edit|Remove) schedule/.test(label)) {
         hasSnapshot = !hasSnapshot
         await replace()
         await tab.page.reload()

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import type { Browser } from 'playwright-core'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import type { Reply } from '../../../src/api/contract.ts'
 import { before } from '../../helpers/before.ts'
 import { ConsoleTab, launchBrowser, textOf } from '../../helpers/clients/console-tab.ts'
 import { createPolicy, createVolume } from '../../helpers/cluster/api.ts'
@@ -124,6 +125,35 @@ test('a reply that cannot be refreshed is marked', async () => {
   await tab.page.unroute('**/v1/peers')
   await tab.page.getByText('out of date').waitFor({ state: 'detached' })
   assert.equal(tab.faults, [])
+})
+
+test('a customer must complete a name, and an edit keeps the rest of a schedule', async () => {
+  await site.api.call('project.create', { body: { name: 'lab', prefix: null } })
+  const body = { name: 'ada', role: 'operator', project: 'lab', ttl_ms: 86_400_000 } as const
+  await tab.page.close()
+  tab = await ConsoleTab.open(browser, site.peer('p1').url)
+  await tab.signIn((await site.api.call('token.create', { body })).token)
+  await tab.button('Create volume').first().click()
+  await tab.fill({ Size: '1MiB' })
+  assert.is(await tab.dialog.locator('[name=name]:invalid').count(), 1)
+  await tab.fill({ Name: 'lab-db' })
+  await tab.submit()
+
+  const params = { name: 'lab-db' }
+  const daily = { every_ms: 86_400_000, keep: [{ period_ms: 86_400_000, count: 7 }] }
+  await site.api.call('schedule.add', { params, body: daily })
+  await open('volumes/lab-db')
+  await tab.button('Edit schedule 1d').click()
+  await site.api.call('schedule.add', {
+    params,
+    body: { ...daily, lock_ms: 60_000, replace: true },
+  })
+  await tab.fill({ Keep: '9d' })
+  await tab.submit()
+  const [{ keep, lock_ms }] = (await site.api.call('volume.show', { params })).schedules as [
+    Reply<'schedule.add'>,
+  ]
+  assert.equal([keep[0]!.count, lock_ms, tab.faults], [9, 60_000, []])
 })
 
 test.run()

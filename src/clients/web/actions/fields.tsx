@@ -25,6 +25,9 @@ interface FieldProps {
 /** Renders one field. */
 export function FieldInput({ field, value, error, onChange, onFile }: FieldProps) {
   const id = useId()
+  const { prefix } = useSession().user
+  // The field starts with the prefix, which is a valid name, but hardly the intended one.
+  const isBarePrefix = field.isNewVolume && value.trim() === prefix
   const shared = {
     id,
     name: field.name,
@@ -74,6 +77,7 @@ export function FieldInput({ field, value, error, onChange, onFile }: FieldProps
           {...shared}
           {...verbatimInput}
           type={(field.type ?? 'text') as 'text'}
+          ref={input => input?.setCustomValidity(isBarePrefix ? `Add a name after ${prefix}` : '')}
           list={field.suggest && `${id}-list`}
           required={!field.isOptional}
           placeholder={field.placeholder}

@@ -2,8 +2,9 @@
 
 import type { Reply } from '../../../api/contract.ts'
 import { formatInterval, parsePositiveDuration } from '../../../common/duration.ts'
+import { ShoalError } from '../../../common/errors.ts'
 import { checkName, checkNewVolumeName } from '../../../common/names.ts'
-import { parseRetention } from '../../../common/retention.ts'
+import { formatRetention, parseRetention, type Tier } from '../../../common/retention.ts'
 import { Callout } from '../components/ui.tsx'
 import type { Action, Field, Form } from '../data/action.ts'
 import type { ConsoleClient } from '../data/client.ts'
@@ -243,6 +244,44 @@ export function addSchedule(name: string): Action {
   }
   const settings = (form: Form) => ({ lock_ms: form.optional('lock_ms', parsePositiveDuration) })
   return withTimeOfDay(action, { volume: () => name, keepField: 'keep', settings })
+}
+
+/** Returns the action that changes the retention and the lock of a volume's own schedule. */
+export function editOwnSchedule(schedule: Reply<'schedule.add'>): Action {
+  const { volume: name, every_ms, keep, lock_ms } = schedule
+  const every = formatInterval(every_ms)
+  return editAction<{ keep?: Tier[]; lock_ms?: number | null }>({
+    id: 'schedule.add',
+    label: 'Edit',
+    title: `Change the snapshots of ${name} every ${every}`,
+    role: 'operator',
+    description: 'For another interval, add a schedule, and remove this one.',
+    fields: {
+      keep: {
+        label: 'Keep',
+        flag: 'keep',
+        initial: formatRetention(keep),
+        parse: text => parseRetention(text, every_ms),
+      },
+      lock_ms: {
+        ...lockField,
+        flag: 'lock-for',
+        initial: lock_ms ? formatInterval(lock_ms) : '',
+        parse: text => (text ? parsePositiveDuration(text) : null),
+      },
+    },
+    command: (_, form) =>
+      `shoal schedule add --volume ${name} --every ${every}${form.flags({ keep: 'keep', 'lock-for': 'lock_ms' })}`,
+    save: async (client, changes) => {
+      // The request replaces the schedule, so it repeats the settings that it has now.
+      const { schedules } = await client.call('volume.show', { params: { name } })
+      const now = schedules.find(one => one.every_ms === every_ms)
+      if (!now) throw new ShoalError('not_found', 'the schedule has been removed meanwhile')
+      const body = { every_ms, keep: now.keep, lock_ms: now.lock_ms, ...changes, replace: true }
+      await client.call('schedule.add', { params: { name }, body })
+      return `Changed the schedule of ${name}`
+    },
+  })
 }
 
 /** Returns the console's action for `shoal schedule remove`. */

@@ -412,7 +412,7 @@ const scheduleColumns: Column<Schedule>[] = [
         subject={`schedule ${row.name ?? formatInterval(row.every_ms)}`}
         actions={
           row.name === undefined
-            ? [snapshots.removeSchedule(row)]
+            ? [snapshots.editOwnSchedule(row), snapshots.removeSchedule(row)]
             : namedScheduleActions(row as NamedSchedule)
         }
       />
