@@ -82,6 +82,15 @@ function asOffered(action: Action, session: Session): Action {
   return { ...action, fields: fields?.map(withPrefix) }
 }
 
+/** @throws ShoalError `usage`, because the peer would only advise another token. */
+function requirePrefix({ fields = [] }: Action, form: Form, prefix = ''): void {
+  for (const { name } of fields.filter(one => one.isNewVolume))
+    form.parse(name, text => {
+      if (!text.startsWith(prefix))
+        throw new ShoalError('usage', `the name must begin with ${prefix}`)
+    })
+}
+
 /** A dialog that closes when its action succeeds, and otherwise shows the error and keeps the input. */
 export function ActionDialog(props: { action: Action }) {
   const session = useSession()
@@ -95,6 +104,7 @@ export function ActionDialog(props: { action: Action }) {
   const { previewClient, boundClient } = useShownObjects(action)
   const close = () => dialog.current?.close()
   const submit = async (form: Form) => {
+    requirePrefix(action, form, session.user.prefix)
     const client = await boundClient()
     const stopper = new AbortController()
     const report = (progress: Progress) => setRunning({ ...progress, stop: () => stopper.abort() })
@@ -206,8 +216,14 @@ function ActionForm({ action, attempt, running, previewClient, onSubmit, onCance
   const thrown = preview.error ?? (submitted === values ? attempt.error : null)
   const error = inTermsOfForm(thrown, action)
   const faulty = fieldOf(error, fields)
+  const element = useRef<HTMLFormElement>(null)
+  // A long form may have scrolled the place of the error out of view.
+  useEffect(() => {
+    element.current!.querySelector('[role=alert]')?.scrollIntoView({ block: 'nearest' })
+  }, [attempt.error])
   return (
     <form
+      ref={element}
       onSubmit={event => {
         event.preventDefault()
         setSubmitted(values)
@@ -243,10 +259,8 @@ function ActionForm({ action, attempt, running, previewClient, onSubmit, onCance
 }
 
 function ProgressBar({ progress: { text, share } }: { progress: Progress }) {
-  const element = useRef<HTMLDivElement>(null)
-  useEffect(() => element.current!.scrollIntoView({ block: 'nearest' }), [])
   return (
-    <div ref={element} class="progress">
+    <div class="progress">
       <Meter share={share} tone="info" />
       <span role="progressbar" aria-label="Progress" aria-valuenow={Math.floor(100 * share)}>
         {text}

@@ -1,0 +1,63 @@
+// Opens the dialog of every action of the console against real clusters, at the size of a phone. Each is
+// submitted as it opens, and with each field changed. SHOAL_DIALOGS=PATTERN selects actions by their IDs.
+// It needs root.
+import type { Browser } from 'playwright-core'
+import { suite } from 'uvu'
+import type { ActionId } from '../../../src/clients/web/data/action-ids.ts'
+import { before } from '../../helpers/before.ts'
+import { launchBrowser } from '../../helpers/clients/console-tab.ts'
+import { isolate } from '../../helpers/shares/share-host.ts'
+import type { DialogCase } from './dialogs/case.ts'
+import { clusterCases, hardwareCases } from './dialogs/cluster.ts'
+import { protectionCases, scheduleVariants } from './dialogs/protection.ts'
+import { serviceCases } from './dialogs/services.ts'
+import { Stage } from './dialogs/stage.ts'
+import { DialogTrial } from './dialogs/trial.ts'
+import { volumeCases } from './dialogs/volumes.ts'
+
+isolate()
+
+/** The type check fails while an action has no case. */
+const cases: Record<ActionId, DialogCase> = {
+  ...volumeCases,
+  ...protectionCases,
+  ...clusterCases,
+  ...serviceCases,
+  ...hardwareCases,
+}
+
+/** The cases that only differ in who submits the form, or in the object. */
+const variants: [id: ActionId, title: string, DialogCase][] = [
+  ['volume.configure', 'by a customer', { ...cases['volume.configure'], role: 'customer' }],
+  ['schedule.add', 'by a customer', { ...cases['schedule.add'], role: 'customer' }],
+  ['export.delete', 'by an operator', { ...cases['export.delete'], role: 'operator' }],
+]
+for (const [name, one] of Object.entries(scheduleVariants))
+  variants.push(['schedule.edit', `of ${name}`, one])
+
+/** The actions that need several peers. The others cost half as much on one. */
+const needsPeers = /^(export|policy|portal|service|peer|disk)\./
+const selection = new RegExp(process.env.SHOAL_DIALOGS ?? '')
+const all = [...variants, ...Object.entries(cases).map(([id, one]) => [id, '', one] as const)]
+
+for (const peers of [1, 3] as const) {
+  const own = all.filter(
+    ([id, title]) => needsPeers.test(id) === peers > 1 && selection.test(`${id} ${title}`),
+  )
+  if (own.length === 0) continue
+  const test = suite(`the dialogs of the console, on ${peers === 1 ? 'one peer' : 'three peers'}`)
+  const stage = new Stage()
+  let browser: Browser
+  let trial: DialogTrial
+  before(test, async () => {
+    await stage.up(peers)
+    browser = await launchBrowser()
+    trial = new DialogTrial(stage, browser)
+  })
+  test.after(async () => {
+    await browser?.close()
+    await stage.down()
+  })
+  for (const [id, title, one] of own) test(`${id} ${title}`, () => trial.run(id, one))
+  test.run()
+}
