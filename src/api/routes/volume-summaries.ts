@@ -13,6 +13,7 @@ const RowSchema = Type.Object({
   state: Type.String(),
   size: Type.Integer({ description: 'bytes' }),
   used: Nullable(Type.Integer({ description: 'bytes, as measured recently' })),
+  used_is_estimate: Type.Boolean({ description: 'some replicas are out of sync or did not reply' }),
   fill: Type.Optional(FillSchema),
   policy: Type.String(),
   protected: Type.Boolean(),

@@ -46,7 +46,10 @@ export interface SearchQuery {
 
 /** One line of the result. Sizes are bytes, and the I/O is null unless the volume is in use. */
 export interface VolumeRow
-  extends Pick<VolumeView, 'name' | 'state' | 'size' | 'used' | 'fill' | 'policy'> {
+  extends Pick<
+    VolumeView,
+    'name' | 'state' | 'size' | 'used' | 'used_is_estimate' | 'fill' | 'policy'
+  > {
   id: number
   protected: boolean
   peers: string[]
@@ -152,12 +155,14 @@ export class VolumeSearch {
   ): VolumeRow {
     const rates = io.get(record.name)
     const latencies = [rates?.read.p99_us, rates?.write.p99_us].flatMap(one => one ?? [])
+    const used = this.#usage.get(record.id)?.used
     return {
       id: record.id,
       name: record.name,
       state,
       size: record.size_bytes,
-      used: this.#usage.get(record.id)?.used?.bytes ?? null,
+      used: used?.bytes ?? null,
+      used_is_estimate: used?.isEstimate ?? false,
       policy: policyName(cluster, record.policy),
       protected: record.protected,
       peers: peersOf(cluster, record),

@@ -81,6 +81,14 @@ export function orDash<T>(value: T | null | undefined, format: (value: T) => str
   return value === null || value === undefined || value === '' ? '–' : format(value)
 }
 
+/** Formats the used space of a volume or a policy, which is an estimate unless all its disks replied. */
+export function showUsed(space?: { used: number | null; used_is_estimate: boolean }): string {
+  return orDash(
+    space?.used,
+    bytes => `${space?.used_is_estimate ? 'about ' : ''}${show.size(bytes)}`,
+  )
+}
+
 const namesShown = 3
 
 /** Lists the first names and counts the others: "a, b, c and 997 more". */

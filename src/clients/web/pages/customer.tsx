@@ -22,7 +22,7 @@ import { useChoices } from '../data/choices.ts'
 import { adviceInTermsOf } from '../data/form-errors.ts'
 import { slowRefreshMs, useQuery, useSession } from '../data/hooks.ts'
 import { useParameter } from '../data/route.ts'
-import { counted, orDash, show, showTime } from '../data/text.ts'
+import { counted, orDash, show, showTime, showUsed } from '../data/text.ts'
 import { TaskList } from '../panels/lists.tsx'
 import { ProjectUse } from './projects.tsx'
 
@@ -36,7 +36,7 @@ const volumeColumns: Column<Reply<'volume.show'>>[] = [
   { header: 'State', class: 'wide below', cell: row => <StateBadge state={row.state} /> },
   { header: 'Policy', class: 'wide', cell: row => row.policy },
   { header: 'Size', class: 'number', cell: row => show.size(row.size) },
-  { header: 'Used', class: 'number wide', cell: row => orDash(row.used, show.size) },
+  { header: 'Used', class: 'number wide', cell: showUsed },
   { header: 'Fill', class: 'number wide', cell: row => orDash(row.fill, formatFill) },
   {
     header: 'Actions',

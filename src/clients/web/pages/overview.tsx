@@ -3,7 +3,7 @@ import type { Reply } from '../../../api/contract.ts'
 import { Card, Empty, Meter, PageHeader, Pending } from '../components/ui.tsx'
 import { slowRefreshMs, useQuery, useSession, useStatus } from '../data/hooks.ts'
 import { refreshMs } from '../data/session.ts'
-import { show } from '../data/text.ts'
+import { show, showUsed } from '../data/text.ts'
 import { Health } from '../panels/health.tsx'
 import { EventList, TaskList } from '../panels/lists.tsx'
 import { CapacityCharts, IoCharts } from '../panels/trends.tsx'
@@ -121,7 +121,6 @@ function TopVolumes({ title, sort }: { title: string; sort: 'used' | 'iops' }) {
     sort === 'used' ? slowRefreshMs : refreshMs,
   )
   const rows = query.data?.volumes.filter(row => row[sort]) ?? []
-  const format = sort === 'used' ? show.size : (iops: number) => `${show.count(iops)} IOPS`
   return (
     <Card title={title} aside={<a href={`#/volumes?sort=-${sort}`}>All volumes</a>}>
       {!query.data && <Pending query={query} />}
@@ -130,7 +129,7 @@ function TopVolumes({ title, sort }: { title: string; sort: 'used' | 'iops' }) {
           <li key={row.name} class="top">
             <VolumeLink {...row} />
             <Meter share={row[sort]! / rows[0]![sort]!} />
-            <span>{format(row[sort]!)}</span>
+            <span>{sort === 'used' ? showUsed(row) : `${show.count(row.iops!)} IOPS`}</span>
           </li>
         ))}
         {query.data && rows.length === 0 && (

@@ -7,7 +7,7 @@ import { configurePolicy } from '../actions/settings.ts'
 import { type Column, Table } from '../components/table.tsx'
 import { PageHeader, StateBadge } from '../components/ui.tsx'
 import { slowRefreshMs, useQuery } from '../data/hooks.ts'
-import { orDash, show } from '../data/text.ts'
+import { orDash, show, showUsed } from '../data/text.ts'
 
 type Row = Reply<'policy.list'>[number] & { space?: Reply<'capacity.show'>['policies'][number] }
 
@@ -27,7 +27,7 @@ const columns: Column<Row>[] = [
   { header: 'Failure domain', class: 'wide', cell: row => row.failure_domain },
   { header: 'Disks', class: 'wide', cell: row => [row.class ?? 'any', ...row.labels].join(', ') },
   { header: 'Volumes', class: 'number wide', cell: row => row.volumes.toLocaleString('en') },
-  { header: 'Used', class: 'number wide', cell: row => orDash(row.space?.used, show.size) },
+  { header: 'Used', class: 'number wide', cell: row => showUsed(row.space) },
   { header: 'Available', class: 'number', cell: row => orDash(row.space?.available, show.size) },
   {
     header: 'Actions',

@@ -143,7 +143,7 @@ function Properties({ volume }: { volume: Volume }) {
   const facts = {
     Size: show.size(volume.size),
     Used: orDash(volume.used, space),
-    'File system': volume.fill && describeFill(volume.fill),
+    'File system': volume.fill ? describeFill(volume.fill) : false,
     'Live data': hasParts ? part(parts.live) : false,
     'Only in snapshots': hasParts ? part(parts.snapshots) : false,
     'Being freed': parts?.freeing ? part(parts.freeing) : false,

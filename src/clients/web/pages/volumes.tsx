@@ -22,7 +22,7 @@ import type { Action } from '../data/action.ts'
 import { useChoices } from '../data/choices.ts'
 import { type Query, useQuery, useSession } from '../data/hooks.ts'
 import { useParameter } from '../data/route.ts'
-import { counted, orDash, show, showTime, someOf } from '../data/text.ts'
+import { counted, orDash, show, showTime, showUsed, someOf } from '../data/text.ts'
 
 type Found = Reply<'volume.search'>
 type Row = Found['volumes'][number]
@@ -36,7 +36,7 @@ export function VolumeLink({ name, state }: Pick<Row, 'name' | 'state'>) {
 
 const sizeColumns: Column<Row>[] = [
   { header: 'Size', class: 'number wide', sort: 'size', cell: row => show.size(row.size) },
-  { header: 'Used', class: 'number', sort: 'used', cell: row => orDash(row.used, show.size) },
+  { header: 'Used', class: 'number', sort: 'used', cell: showUsed },
   { header: 'Fill', class: 'number wide', cell: row => orDash(row.fill, formatFill) },
 ]
 
