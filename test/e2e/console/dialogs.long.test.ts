@@ -40,6 +40,36 @@ const needsPeers = /^(export|policy|portal|service|peer|disk)\./
 const selection = new RegExp(process.env.SHOAL_DIALOGS ?? '')
 const all = [...variants, ...Object.entries(cases).map(([id, one]) => [id, '', one] as const)]
 
+type Entry = (typeof all)[number]
+
+/** The cases of one lane run in their order, in one tab. Those of different lanes share no object. */
+function laneOf([id, , { on }]: Entry): string {
+  if (needsPeers.test(id)) return 'pool'
+  if (on === 'host') return 'host'
+  if (/^(backup|schedule|task)/.test(id)) return 'backups'
+  if (/^(mirror|remote)/.test(id)) return 'mirrors'
+  return /^(project|token|alert)/.test(id) ? 'access' : 'volumes'
+}
+
+/** Runs the lanes, prints the progress, and returns the error of each case that has failed. */
+async function runLanes(stage: Stage, browser: Browser, entries: Entry[]) {
+  const errors = new Map<Entry, Error>()
+  const run = async (lane: Entry[]) => {
+    const trial = new DialogTrial(stage, browser)
+    for (const entry of lane) {
+      const [id, title, one] = entry
+      await trial.run(id, one).catch(thrown => errors.set(entry, thrown))
+      console.log(`${id} ${title}`.trim(), errors.get(entry)?.message ?? 'ok')
+    }
+    await trial.close()
+  }
+  const { host = [], ...others } = Object.groupBy(entries, laneOf)
+  await Promise.all(Object.values(others).map(lane => run(lane!)))
+  // Shares add and remove addresses of this host, and Chromium then aborts the new requests of all tabs.
+  await run(host)
+  return errors
+}
+
 for (const peers of [1, 3] as const) {
   const own = all.filter(
     ([id, title]) => needsPeers.test(id) === peers > 1 && selection.test(`${id} ${title}`),
@@ -48,16 +78,21 @@ for (const peers of [1, 3] as const) {
   const test = suite(`the dialogs of the console, on ${peers === 1 ? 'one peer' : 'three peers'}`)
   const stage = new Stage()
   let browser: Browser
-  let trial: DialogTrial
+  let errors: Map<Entry, Error>
   before(test, async () => {
     await stage.up(peers)
     browser = await launchBrowser()
-    trial = new DialogTrial(stage, browser)
+    errors = await runLanes(stage, browser, own)
   })
   test.after(async () => {
     await browser?.close()
     await stage.down()
   })
-  for (const [id, title, one] of own) test(`${id} ${title}`, () => trial.run(id, one))
+  for (const entry of own) {
+    const [id, title] = entry
+    test(`${id} ${title}`, () => {
+      if (errors.has(entry)) throw errors.get(entry)
+    })
+  }
   test.run()
 }

@@ -27,6 +27,7 @@ export class Stage {
   #host: ShareHost | undefined
   #s3: RcloneServer | undefined
   #addresses = 10
+  #numbers = 0
 
   /** Starts `near`. With three peers, each has two disks. */
   async up(peers: 1 | 3): Promise<void> {
@@ -89,6 +90,11 @@ export class Stage {
     await this.#s3.start(join(this.near.dir, 's3'))
     await this.#s3.createBucket('backups')
     return this.#s3
+  }
+
+  /** Returns a number that no name contains yet. */
+  newNumber(): number {
+    return ++this.#numbers
   }
 
   /** Returns an unused floating address. */

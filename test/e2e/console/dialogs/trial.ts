@@ -20,13 +20,6 @@ interface Input {
   options: string[]
 }
 
-/** What a submission has done. */
-interface Submission {
-  inputs: Input[]
-  /** The requests that change something, without the names of this submission's objects. */
-  sent: string
-}
-
 const readInputs = `[...document.querySelectorAll('dialog [name]:not([name=confirm])')].map(one => ({
   name: one.name, type: one.type, isRequired: one.required,
   value: one.type === 'checkbox' ? (one.checked ? 'on' : 'off') : one.value,
@@ -51,7 +44,8 @@ export class DialogTrial {
   #requests: Request[] = []
   /** The requests that the token was not allowed to send. */
   #denied: string[] = []
-  #count = 0
+  /** The inputs of the dialog that was opened last. */
+  #inputs: Input[] = []
 
   constructor(stage: Stage, browser: Browser) {
     this.#stage = stage
@@ -61,66 +55,85 @@ export class DialogTrial {
   /** Returns a tab in which a new token with `role` is signed in. */
   async signIn({ role, on = 'near' }: Pick<DialogCase, 'role' | 'on'>): Promise<ConsoleTab> {
     if (this.#signedIn === `${role} ${on}`) return this.#tab!
-    await this.#tab?.page.close()
     const cluster = on === 'near' ? this.#stage.near : (await this.#stage.host()).demo
     const { server, url } = cluster.peer('p1')
     const rights = role === 'customer' ? ({ role: 'operator', project } as const) : { role }
-    const body = { name: `${role}${++this.#count}`, ttl_ms: 30 * dayMs, ...rights }
+    const body = { name: `${role}${this.#stage.newNumber()}`, ttl_ms: 30 * dayMs, ...rights }
     const { token } = await apiOf(server).call('token.create', { body })
+    const tab = await this.#signedOutTab(url, on)
+    await tab.signIn(token)
+    await tab.page.getByRole('navigation').waitFor()
+    this.#signedIn = `${role} ${on}`
+    return tab
+  }
+
+  /** Returns the tab of the cluster `on`, which is the same for all cases of one trial. */
+  async #signedOutTab(url: string, on: DialogCase['on']): Promise<ConsoleTab> {
+    if (this.#tab) {
+      await this.#tab.page.evaluate(`sessionStorage.clear(); location.hash = '#/none'`)
+      await this.#tab.page.reload()
+      return this.#tab
+    }
     const tab = await ConsoleTab.open(this.#browser, url)
     await tab.page.setViewportSize({ width: 390, height: 844 })
     tab.page.on('request', request => isChange(request) && this.#requests.push(request))
     tab.page.on('response', reply => reply.status() === 403 && this.#denied.push(reply.url()))
     if (on === 'host') await tab.page.route(/\/v1\/volumes\/[^/]+$/, showAsDevice)
     await tab.page.evaluate(`location.hash = '#/none'`)
-    await tab.signIn(token)
-    await tab.page.getByRole('navigation').waitFor()
-    this.#signedIn = `${role} ${on}`
     this.#tab = tab
     return tab
   }
 
-  /** Tries the action `id`. @throws For the first submission that goes wrong. */
-  async run(id: string, one: DialogCase): Promise<void> {
-    const plain = await this.#submit(id, one, undefined)
-    const others = plain.inputs.filter(input => !input.isRequired || input.value !== '')
-    for (const { name, type, options } of others) {
-      if (type === 'select-one' && options.length === 1) continue
-      const { sent } = await this.#submit(id, one, name)
-      if (sent !== '') assert.is.not(sent, plain.sent, `${name} is not part of the request`)
-    }
+  async close(): Promise<void> {
+    await this.#tab?.page.close()
   }
 
-  async #submit(id: string, one: DialogCase, field: string | undefined): Promise<Submission> {
+  /** Tries the action `id`. @throws With all submissions that have gone wrong. */
+  async run(id: string, one: DialogCase): Promise<void> {
+    const failures: string[] = []
+    const attempt = (field: string | undefined, submit: () => Promise<void>) =>
+      submit().catch(({ message, details = '' }) => {
+        // The next submission starts with a page that is loaded anew.
+        this.#signedIn = ''
+        failures.push(`with ${field ?? 'nothing'} changed: ${message}\n${details}`)
+      })
+    let plain: string | undefined
+    this.#inputs = []
+    await attempt(undefined, async () => {
+      plain = await this.#submit(id, one, undefined)
+    })
+    const others = this.#inputs.filter(input => !input.isRequired || input.value !== '')
+    for (const { name, type, options } of others) {
+      if (type === 'select-one' && options.length === 1) continue
+      await attempt(name, async () => {
+        const sent = await this.#submit(id, one, name)
+        if (sent !== '') assert.is.not(sent, plain, `${name} is not part of the request`)
+      })
+    }
+    if (failures.length > 0) throw new Error(failures.join('\n'))
+  }
+
+  /** Returns the requests that changed something, without the names of this submission's objects. */
+  async #submit(id: string, one: DialogCase, field: string | undefined): Promise<string> {
     const tab = await this.signIn(one)
     // A page that is opened anew reads its objects at once, and this one reads none meanwhile.
     await tab.page.evaluate(`document.querySelector('dialog')?.close(); location.hash = '#/none'`)
-    const name = `${project}-n${++this.#count}x`
-    try {
-      const setup = await one.prepare(this.#stage, name)
-      await this.#open(tab, id, setup)
-      const inputs = await tab.page.evaluate<Input[]>(readInputs)
-      const values = { ...setup.required, ...changesFor(field, inputs, setup) }
-      if (field === undefined) await this.#submitIncomplete(tab, inputs)
-      for (const [key, value] of Object.entries(values)) await fill(tab, inputs, key, value)
-      const error = await this.#finish(tab, field === undefined ? id : null)
-      const expected = setup.refused?.[field ?? 'unchanged'] ?? setup.refused?.['*']
-      if (expected) assert.match(error ?? 'it has succeeded', expected)
-      else await this.#checkSuccess(tab, error, one.edits === true && field === undefined)
-      if (one.edits) this.#checkOnlyChanges(inputs, values)
-      if (!expected) await setup.verify?.(field)
-      assert.equal([tab.faults.splice(0), expected ? [] : this.#denied], [[], []])
-      return {
-        inputs,
-        sent: expected ? '' : this.#requests.map(describe).join().replaceAll(name, ''),
-      }
-    } catch (thrown) {
-      this.#signedIn = ''
-      const { message } = thrown as Error
-      throw Object.assign(thrown as Error, {
-        message: `with ${field ?? 'nothing'} changed: ${message}`,
-      })
-    }
+    const name = `${project}-n${this.#stage.newNumber()}x`
+    const setup = await one.prepare(this.#stage, name)
+    await this.#open(tab, id, setup)
+    const inputs = await tab.page.evaluate<Input[]>(readInputs)
+    this.#inputs = inputs
+    const values = { ...setup.required, ...changesFor(field, inputs, setup) }
+    if (field === undefined) await this.#submitIncomplete(tab, inputs)
+    for (const [key, value] of Object.entries(values)) await fill(tab, inputs, key, value)
+    const error = await this.#finish(tab, field === undefined ? id : null)
+    const expected = setup.refused?.[field ?? 'unchanged'] ?? setup.refused?.['*']
+    if (expected) assert.match(error ?? 'it has succeeded', expected, `it has shown: ${error}`)
+    else await this.#checkSuccess(tab, error, one.edits === true && field === undefined)
+    if (one.edits) this.#checkOnlyChanges(inputs, values)
+    if (!expected) await setup.verify?.(field)
+    assert.equal([tab.faults.splice(0), expected ? [] : this.#denied], [[], []])
+    return expected ? '' : this.#requests.map(describe).join().replaceAll(name, '')
   }
 
   async #open(tab: ConsoleTab, id: string, { page, button }: Setup): Promise<void> {
@@ -189,7 +202,7 @@ export class DialogTrial {
 /** The cluster knows an imitated block device as an export, for which the page offers no detachment. */
 async function showAsDevice(route: Route): Promise<void> {
   const reply = await route.fetch().catch(() => undefined)
-  const body = (await reply?.text().catch(() => undefined))?.replace(
+  const body = (await reply?.text().catch(() => undefined))?.replaceAll(
     '"via":"export"',
     '"via":"ublk"',
   )
