@@ -122,6 +122,14 @@ test('a granted snapshot is cloned, and each page fits and sends only what the t
   assert.equal([...defects.splice(0), ...tab.faults], [])
 })
 
+test('a list that is rarely refreshed soon recovers from a lost request', async () => {
+  await tab.page.route(/\/v1\/.*\/nas\b/, route => route.abort())
+  await open('backups/nas?match=lab-web')
+  await tab.see('is not responding')
+  await tab.page.unrouteAll()
+  await tab.button(/^Restore nas\/lab-web/).waitFor()
+})
+
 test('a token that ends earlier than asked says so, and a needless renewal too', async () => {
   await signIn('root', { role: 'admin' })
   await tab.go('Tokens')

@@ -69,7 +69,9 @@ export function useQuery<K extends EndpointName>(
         unmounted,
         isLate && hasData.current && !input.peer && !unmounted.signal.aborted,
       )
+    let isSilent = false
     const refresh = async () => {
+      isSilent = false
       const late = setTimeout(() => mark(true), freshMs)
       try {
         const data = await session.client.call(name, input)
@@ -79,12 +81,15 @@ export function useQuery<K extends EndpointName>(
         if (!unmounted.signal.aborted) setQuery({ data, error: null })
         mark(false)
       } catch (error) {
+        isSilent = error instanceof ShoalError && error.code === 'unreachable'
         if (!unmounted.signal.aborted) setQuery(({ data }) => ({ data, error }))
         mark(!(error instanceof ShoalError && error.code === 'not_found'))
       }
       clearTimeout(late)
     }
-    const start = () => session.repeat(refresh, intervalMs, unmounted.signal)
+    // One lost request must not leave an error on the page for minutes.
+    const intervalOf = () => (isSilent ? Math.min(intervalMs, slowRefreshMs) : intervalMs)
+    const start = () => session.repeat(refresh, intervalOf, unmounted.signal)
     const timer = setTimeout(start, hasStarted.current ? inputDelayMs : 0)
     hasStarted.current = true
     return () => {

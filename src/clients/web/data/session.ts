@@ -164,16 +164,20 @@ export class Session {
   }
 
   /**
-   * Runs `query` every `intervalMs` while the tab is visible, until `signal` aborts. It runs early after
+   * Runs `query` every `intervalOf()` ms while the tab is visible, until `signal` aborts. It runs early after
    * an action and, unless its interval is long, after an event. The runs never overlap.
    */
-  async repeat(query: () => Promise<void>, intervalMs: number, signal: AbortSignal): Promise<void> {
+  async repeat(
+    query: () => Promise<void>,
+    intervalOf: () => number,
+    signal: AbortSignal,
+  ): Promise<void> {
     while (!signal.aborted && !this.#ended.signal.aborted) {
       const due = new AbortController()
-      const trigger = intervalMs > eventDrivenMsMax && !document.hidden ? 'acted' : 'stale'
+      const trigger = intervalOf() > eventDrivenMsMax && !document.hidden ? 'acted' : 'stale'
       this.#emitter.addEventListener(trigger, () => due.abort(), { signal: due.signal })
       if (!document.hidden) await query()
-      await pause(intervalMs - burstMs, due.signal)
+      await pause(intervalOf() - burstMs, due.signal)
       due.abort()
       await pause(burstMs)
     }
