@@ -18,6 +18,7 @@ export function taskActions(task: Task, isScoped: boolean): Action[] {
   if (['done', 'failed', 'cancelled', 'undoing'].includes(task.state)) return []
   if (isScoped && pausableKinds.includes(task.kind)) return []
   if (task.started_at) return [cancelTask(task)]
+  if (!isScoped && ['backup', 'restore'].includes(task.kind)) return [cancelTask(task)]
   if (!pausableKinds.includes(task.kind)) return []
   return [togglePause(task), ...(cancellableKinds.includes(task.kind) ? [cancelTask(task)] : [])]
 }
