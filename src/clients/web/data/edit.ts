@@ -29,7 +29,7 @@ export interface Edit<C>
   save: (client: ConsoleClient, changes: C, consents: Consents) => Promise<string>
 }
 
-/** Whether each of the consents is checked, by its name. */
+/** The consents that are checked, by their names. The others are absent. */
 export type Consents = Record<string, boolean>
 
 /** Returns the field for a setting that is on or off. */
@@ -49,7 +49,7 @@ export function editAction<C>(edit: Edit<C>): Action {
       changedIn(form).map(({ name, parse }) => [name, form.parse(name, text => parse(text, form))]),
     ) as C
   const consentsIn = (form: Form) =>
-    Object.fromEntries(consents.map(({ name }) => [name, form.isSet(name)]))
+    Object.fromEntries(consents.filter(one => form.isSet(one.name)).map(one => [one.name, true]))
   return {
     submitLabel: 'Save',
     ...shown,
