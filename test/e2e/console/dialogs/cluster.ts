@@ -24,6 +24,16 @@ function inRow(
   return { role: 'admin', prepare }
 }
 
+/** Returns the case of an edit of a new policy. One that stayed would keep a peer from being stopped. */
+function onPolicy(verb: string, changed: Setup['changed']): DialogCase {
+  const prepare: Prepare = async (stage, name) => {
+    await policy(stage, name)
+    const verify = () => stage.call('policy.delete', undefined, name)
+    return { page: 'policies', button: `${verb} ${name}`, changed, verify }
+  }
+  return { role: 'admin', edits: true, prepare }
+}
+
 const policy = (stage: Stage, name: string) =>
   createPolicy(stage.near.api, name, { copies: 3, pg_count: 1 })
 const project = (stage: Stage, name: string) => stage.call('project.create', { name })
@@ -66,21 +76,13 @@ export const clusterCases: CasesOf<
       verify: () => stage.call('policy.delete', undefined, name),
     }),
   },
-  'policy.edit': {
-    ...inRow('policies', 'Edit', policy, {
-      changed: {
-        copies: '2',
-        min_in_sync: '3',
-        class: 'flash:1,hdd:2',
-        allow_short: { copies: '4' },
-      },
-    }),
-    edits: true,
-  },
-  'policy.configure': {
-    ...inRow('policies', 'Configure', policy, { changed: policyLimits }),
-    edits: true,
-  },
+  'policy.edit': onPolicy('Edit', {
+    copies: '2',
+    min_in_sync: '3',
+    class: 'flash:1,hdd:2',
+    allow_short: { copies: '4' },
+  }),
+  'policy.configure': onPolicy('Configure', policyLimits),
   'policy.delete': inRow('policies', 'Delete', policy),
   'project.create': {
     role: 'admin',
