@@ -4,7 +4,7 @@ import { createPolicy } from '../../../helpers/cluster/api.ts'
 import { freeAddress } from '../../../helpers/free-address.ts'
 import { until } from '../../../helpers/until.ts'
 import type { CasesOf, DialogCase, Setup } from './case.ts'
-import { dayMs, type Stage } from './stage.ts'
+import { dayMs, MiB, type Stage } from './stage.ts'
 
 type Prepare = DialogCase['prepare']
 
@@ -203,7 +203,7 @@ function onDisk(role: DialogCase['role'], button: string, isDrained = false): Di
 
 function newDisk(stage: Stage, name: string): Partial<Setup> {
   const used = stage.pathFor(`${name}-used`)
-  writeFileSync(used, 'data')
+  writeFileSync(used, Buffer.alloc(MiB, 'data'))
   const required = { path: stage.pathFor(`${name}-new`), size: '128MiB' }
   return { required, changed: { size: '160MiB', wipe: { path: used } } }
 }
