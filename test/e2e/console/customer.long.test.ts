@@ -124,10 +124,11 @@ test('a granted snapshot is cloned, and each page fits and sends only what the t
 
 test('a list that is rarely refreshed soon recovers from a lost request', async () => {
   await tab.page.route(/\/v1\/.*\/nas\b/, route => route.abort())
-  await open('backups/nas?match=lab-web')
+  // A job that matches would have the list read again.
+  await open('backups/nas?match=none')
   await tab.see('is not responding')
   await tab.page.unrouteAll()
-  await tab.button(/^Restore nas\/lab-web/).waitFor()
+  await tab.see('No backup matches')
 })
 
 test('a token that ends earlier than asked says so, and a needless renewal too', async () => {
