@@ -265,10 +265,10 @@ function stateWith(volumeName: string) {
   return result
 }
 
-test('a project does not get what its volume has done in another project', async () => {
+test('a project does not get what its volume has done in another project, or under another prefix', async () => {
   const database = new TrendDatabase(filesOf('trends.db'), state.cluster_id)
-  for (const [index, name] of ['shop-db', 'shop-db', 'db', 'lab-old', 'lab-db'].entries()) {
-    const us = name === 'shop-db' ? 7_777 : 9_000
+  for (const [index, name] of ['shop-db', 'other-db', 'lab-old', 'lab-old', 'lab-db'].entries()) {
+    const us = name.startsWith('lab-') ? 9_000 : 7_777
     const volumes = { [name]: { iops: 100 + index, us, longestUs: us } }
     database.put([recordMinute(stateWith(name), index, wholeMinute({ volumes }))])
   }
@@ -284,7 +284,7 @@ test('a project does not get what its volume has done in another project', async
     const { stats, slowest } = await trends.minute(0, { kind: 'cluster', id: 0 }, 'lab-')
     assert.equal([stats.volumes, stats.total.write.iops, slowest], [[], 0, []])
     const [foreign] = (await trends.minute(0, db, 'lab-')).verdicts
-    assert.match(foreign!.summary, 'lab-db belonged to another project then')
+    assert.match(foreign!.summary, 'lab-db had another owner or name then')
     const [own] = (await trends.minute(4 * minuteMs, db, 'lab-')).verdicts
     assert.is(own!.usual_us, 9_009)
   } finally {

@@ -108,7 +108,7 @@ export class MinutePresenter {
       : volume.created_ms >= this.#minute.time_ms + minuteMs
     if (!isAbsent) return null
     const why = own
-      ? `${volume.name} belonged to another project then`
+      ? `${volume.name} had another owner or name then`
       : `the present ${volume.name} was created later`
     return {
       volume: volume.name,

@@ -4,17 +4,26 @@ import type { ClusterState } from '../../../data/state.ts'
 import { type Project, projectLookup } from '../../../state/documents/projects.ts'
 import type { Figures, Period } from './period.ts'
 
-/** Returns the figure `project` of a volume in `project`. That of an old project without an ID is a hash. */
-export function projectFigure(project: Project | undefined): number {
-  if (!project) return 0
+/**
+ * Returns the figure `project` of the volume `name` in `project`. That of an old project without an ID is a
+ * hash. Outside of projects, only its name says whose the volume is.
+ */
+export function projectFigure(project: Project | undefined, name: string): number {
+  if (!project) return 2 ** 51 + crc32(name)
   return project.id ?? 2 ** 52 + crc32(project.name)
 }
 
-/** Returns a test for the figures that a project other than that of `prefix` has caused. */
+/** Returns a test for the figures from a time in which a volume may not have belonged to `prefix`. */
 export function foreignTo(state: ClusterState, prefix: string | null): (one: Figures) => boolean {
   if (prefix === null) return () => false
-  const own = projectFigure(projectLookup(state)(prefix))
-  return ({ project }) => project !== 0 && project !== own
+  const own = projectLookup(state)(prefix)
+  const names = new Map<Figures['id'], string>(
+    [...state.volumes, ...state.readers].map(one => [one.id, one.name]),
+  )
+  return ({ id, project }) => {
+    const name = names.get(id) ?? ''
+    return ![0, projectFigure(own, name), projectFigure(undefined, name)].includes(project)
+  }
 }
 
 /** Returns `period` without the foreign figures. A volume that has lost its figures does not look idle. */

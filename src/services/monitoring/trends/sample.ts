@@ -88,7 +88,7 @@ export function sampleOf(measurement: Measurement): Sample {
   const usesByPeer = Map.groupBy(uses, one => one.peer)
   const projectOf = projectLookup(state)
   const ofVolume = (figures: Figures, { name }: VolumeRecord) =>
-    named({ ...figures, project: projectFigure(projectOf(name)) }, name)
+    named({ ...figures, project: projectFigure(projectOf(name), name) }, name)
   const figures = [
     totalOf({ kind: 'cluster', id: 0 }, uses),
     ...disks,
