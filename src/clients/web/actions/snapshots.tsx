@@ -251,7 +251,7 @@ export function editOwnSchedule(schedule: Reply<'schedule.add'>): Action {
   const { volume: name, every_ms, keep, lock_ms } = schedule
   const every = formatInterval(every_ms)
   return editAction<{ keep?: Tier[]; lock_ms?: number | null }>({
-    id: 'schedule.add',
+    id: 'schedule.edit_own',
     label: 'Edit',
     title: `Change the snapshots of ${name} every ${every}`,
     role: 'operator',

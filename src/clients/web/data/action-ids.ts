@@ -18,7 +18,7 @@ export const actionsByKind = {
   portal: ['set'],
   project: ['create', 'delete', 'edit', 'resume', 'suspend'],
   remote: ['add', 'remove'],
-  schedule: ['add', 'edit', 'remove', 'remove_named', 'resets'],
+  schedule: ['add', 'edit', 'edit_own', 'remove', 'remove_named', 'resets'],
   service: [
     'add_peer',
     'disable',

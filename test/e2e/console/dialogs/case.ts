@@ -29,8 +29,11 @@ export interface DialogCase {
   role: 'customer' | 'operator' | 'admin'
   /** The cluster whose console has the dialog. Default: `near`. */
   on?: 'near' | 'host'
-  /** Whether the dialog edits an object, and so must send nothing but its changes. */
-  edits?: true
+  /**
+   * Whether the dialog edits an object, and so must send nothing but its changes. If the route can only
+   * replace the object, the dialog adds the other settings as they are at that moment.
+   */
+  edits?: true | 'by replacing'
   /** Creates the objects for one submission. Their names must begin with `name`, which is in the project. */
   prepare: (stage: Stage, name: string) => Promise<Setup>
 }

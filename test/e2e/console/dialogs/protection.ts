@@ -136,6 +136,16 @@ export const protectionCases: CasesOf<
       return { page: `volumes/${name}`, button: 'Remove schedule 1d' }
     },
   },
+  'schedule.edit_own': {
+    role: 'customer',
+    edits: 'by replacing',
+    prepare: async (stage, name) => {
+      await stage.volume(name)
+      await stage.call('schedule.add', daily, name)
+      const changed = { keep: '9d', lock_ms: '1h' }
+      return { page: `volumes/${name}`, button: 'Edit schedule 1d', changed }
+    },
+  },
   'schedule.remove_named': {
     role: 'admin',
     prepare: async (stage, name) => {

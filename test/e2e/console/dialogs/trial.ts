@@ -129,8 +129,8 @@ export class DialogTrial {
     const error = await this.#finish(tab, field === undefined ? id : null)
     const expected = setup.refused?.[field ?? 'unchanged'] ?? setup.refused?.['*']
     if (expected) assert.match(error ?? 'it has succeeded', expected, `it has shown: ${error}`)
-    else await this.#checkSuccess(tab, error, one.edits === true && field === undefined)
-    if (one.edits) this.#checkOnlyChanges(inputs, values)
+    else await this.#checkSuccess(tab, error, one.edits !== undefined && field === undefined)
+    if (one.edits === true) this.#checkOnlyChanges(inputs, values)
     if (!expected) await setup.verify?.(field)
     assert.equal([tab.faults.splice(0), expected ? [] : this.#denied], [[], []])
     return expected ? '' : this.#requests.map(describe).join().replaceAll(name, '')
