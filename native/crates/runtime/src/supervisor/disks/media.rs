@@ -74,7 +74,8 @@ pub(super) fn cannot(operation: &str, path: &Path) -> impl FnOnce(io::Error) -> 
 /// # Errors
 /// `refused` if it may be one of the media that are `in_service`.
 pub(super) fn inspect(path: &Path, in_service: &[Medium]) -> Result<Inspection, ControlError> {
-    let disk = DiskFile::open(path).map_err(cannot("open", path))?;
+    // A preview of the same disk may still be reading it.
+    let disk = DiskFile::open_when_free(path).map_err(cannot("open", path))?;
     let probe = probe_disk(&disk).map_err(cannot("read", path))?;
     refuse_alias(path, &disk, &probe, in_service)?;
     Ok(Inspection { size: disk.size, kind: disk.kind, probe })
