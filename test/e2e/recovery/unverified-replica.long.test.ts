@@ -92,7 +92,7 @@ scenario('the only replica left after a power failure waits for the operator', a
   )
   await assertReadWaits()
   assert.match(await recoverPolicy().then(JSON.stringify, String), 'shoal cluster vouch')
-  const removal = ['peer', 'remove', 'p1', '--force', '--allow-degraded', '--confirm', 'p1']
+  const removal = ['peer', 'remove', 'p2', '--force', '--allow-degraded', '--confirm', 'p2']
   assert.match(await demo.json('p3', ...removal).then(JSON.stringify, String), 'not confirmed')
   await recoverPolicy('--restored')
   await read(0xaa)
