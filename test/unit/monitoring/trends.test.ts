@@ -20,6 +20,7 @@ import { withDocument } from '../../../src/data/documents.ts'
 import { parseDriveIdentity } from '../../../src/disk/drive-identity.ts'
 import { copyPeriods, offerPeriods } from '../../../src/services/monitoring/trends/catch-up.ts'
 import { TrendDatabase } from '../../../src/services/monitoring/trends/database.ts'
+import { foreignTo } from '../../../src/services/monitoring/trends/ownership.ts'
 import {
   figuresOf,
   minuteMs,
@@ -264,6 +265,12 @@ function stateWith(volumeName: string) {
   }
   return result
 }
+
+test('the figures of a volume without a recorded owner are hidden from a prefix', () => {
+  const figures = figuresOf(db, {})
+  const seenBy = (prefix: string | null) => !foreignTo(stateWith('lab-db'), prefix)(figures)
+  assert.equal([seenBy(null), seenBy('lab-')], [true, false])
+})
 
 test('a project does not get what its volume has done in another project, or under another prefix', async () => {
   const database = new TrendDatabase(filesOf('trends.db'), state.cluster_id)

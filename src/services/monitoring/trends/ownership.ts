@@ -20,9 +20,11 @@ export function foreignTo(state: ClusterState, prefix: string | null): (one: Fig
   const names = new Map<Figures['id'], string>(
     [...state.volumes, ...state.readers].map(one => [one.id, one.name]),
   )
-  return ({ id, project }) => {
+  return ({ kind, id, project }) => {
+    if (kind !== 'volume') return false
+    // The figures of release 3.0 name no owner, so they are foreign too.
     const name = names.get(id) ?? ''
-    return ![0, projectFigure(own, name), projectFigure(undefined, name)].includes(project)
+    return ![projectFigure(own, name), projectFigure(undefined, name)].includes(project)
   }
 }
 
