@@ -4,6 +4,6 @@ import { Flags } from '@oclif/core'
 /** Declares the opposite of `shoal cluster vouch`. */
 export const restoredFlag = {
   restored: Flags.boolean({
-    description: 'the peer of the only replica left was restored, so that nobody can vouch for it',
+    description: 'the peer of the only replica left was restored, so its data may be outdated',
   }),
 }

@@ -318,7 +318,7 @@ export const volumeRoutes = {
         restored: Type.Optional(
           Type.Boolean({
             description:
-              'the peer of the only replica left was restored, so that nobody can vouch for it',
+              'the peer of the only replica left was restored, so its data may be outdated',
           }),
         ),
       }),
