@@ -2652,6 +2652,7 @@ export type RestoreStep =
       damaged: Array<[number, number]>
     }
   | { step: 'finish' }
+  | { step: 'keep' }
 
 /** The reason for a step of the cluster time, which decides the deadlines that move with it. */
 export type StepKind = 'outage' | 'accept' | 'correct'

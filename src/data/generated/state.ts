@@ -807,7 +807,7 @@ export type FillRecord = {
   writer: FillWriter | null
   /** Whether the restore fetches only what clients ask for. */
   is_on_demand: boolean
-  /** Whether a client has attached the volume. From then on, nothing undoes the restore. */
+  /** Whether the volume, or another of its group, has had a client. From then on, nothing undoes the restore. */
   is_used: boolean
   /** The incarnation of the cluster in which the operator has last asked for the restore. */
   incarnation: number
@@ -1963,7 +1963,7 @@ export type VolumeRecord = {
   rekey: Encryption | null
   /**
    * The peer that runs the head of a detached volume, to cut a snapshot or to sweep layers, or the proxy
-   * head of a volume that a restricted client has attached.
+   * head of a volume that a restricted client has attached. A restore has one while no attachment runs.
    */
   job: PeerId | null
   /** The progress of the merges and of the flatten, and whether they are paused. */

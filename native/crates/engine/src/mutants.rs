@@ -749,4 +749,10 @@ pub enum Mutant {
     UsedRestoreUndone,
     /// A restore with clients continues from a recovered cluster state (rule P6).
     FillContinuesAfterRecovery,
+    /// An attempt of a restore from before a recovery of the cluster may still write (rule P6).
+    AttemptOutlivesRecovery,
+    /// A client writes before the disks have saved that the volume has had one (rule P7).
+    FirstUseNotWrittenAhead,
+    /// A restore deposes the head of an attachment whose peer only seems to be down (rule P8).
+    FillDeposesClient,
 }

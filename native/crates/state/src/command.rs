@@ -44,7 +44,7 @@ commands! {
     2 => RaiseIncarnation {
         /// The current incarnation, for compare-and-set.
         expected: u32,
-    } => cluster.journal.raise_incarnation(*expected);
+    } => cluster.journal.raise_incarnation(*expected).inspect(|_| cluster.layer_handler().interrupt_fills());
 
     /// Adds a peer and assigns its ID. The name and the key must be unused.
     3 => AddPeer {

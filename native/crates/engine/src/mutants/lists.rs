@@ -24,10 +24,11 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 305] = [
+    pub const ALL: [Self; 308] = [
         Self::MissingRangeRead, Self::MissingRangeWritten, Self::SupersededFillAccepted, Self::PresentRangeFilled,
         Self::FillBeforeGrant, Self::MissingRangeIsHole, Self::WaitingRequestOvertaken, Self::FillOvertaken,
-        Self::UsedRestoreUndone, Self::FillContinuesAfterRecovery,
+        Self::UsedRestoreUndone, Self::FillContinuesAfterRecovery, Self::AttemptOutlivesRecovery,
+        Self::FirstUseNotWrittenAhead, Self::FillDeposesClient,
         Self::AbsentRolledAsZero, Self::ChildWithoutWatermark, Self::OldMappingAccepted, Self::SplitWithoutDrain,
         Self::RecoveryZeroesVolume, Self::SplitNotAdopted, Self::ClearOverBase, Self::ExtentsOfTopOnly,
         Self::DiscardHidesLaterWrite, Self::FailedDiscardEmptiesExtent, Self::FlattenSkipsDiscardedExtent,

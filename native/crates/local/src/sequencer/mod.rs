@@ -286,7 +286,7 @@ impl HeadSequencer {
         };
         self.entries.insert(volume, entry);
         let has_forwarders = if is_job {
-            !record.attachments.is_empty()
+            record.attachments.iter().any(|held| is_restricted(state, held.peer))
         } else {
             record.shared || is_restricted(state, me)
         };

@@ -1,5 +1,6 @@
 //! Keeps the attachments of restricted clients within their grants, and gives each of their volumes a
-//! trusted peer that runs its head (`docs/internals/restricted-clients.md`, rules R6 and R7).
+//! trusted peer that runs its head (`docs/internals/restricted-clients.md`, rules R6 and R7). A volume whose
+//! restore would otherwise wait for a peer that is down gets such a peer too.
 
 use shoal_types::{PeerId, VolumeId, mutant};
 
@@ -137,7 +138,7 @@ impl Restrictions<'_> {
         let is_restricted =
             |held: &Attachment| peers.get(&held.peer).is_some_and(Peer::is_restricted);
         if !volume.attachments.iter().any(is_restricted) {
-            return None;
+            return self.choose_restoring_peer(volume);
         }
         mutant!(ProxyNeverMoves => if volume.job.is_some() { return volume.job });
         // The state of a peer that is draining or out does not show whether it runs.
@@ -155,13 +156,28 @@ impl Restrictions<'_> {
         current.or(Some(ranked[(volume.id.0 % ranked.len() as u64) as usize].1))
     }
 
+    /// Chooses the peer that runs the head for a restore, while all peers that have attached the volume
+    /// are shut down (`docs/internals/backups.md`, rule P8).
+    fn choose_restoring_peer(&self, volume: &Volume) -> Option<PeerId> {
+        let ClusterState { peers, faults, .. } = &*self.0;
+        volume.fill.as_ref()?.copying_peer()?;
+        let is_down = |held: &Attachment| {
+            peers.get(&held.peer).is_some_and(|peer| peer.state == MemberState::Down)
+        };
+        let is_idle = volume.attachments.iter().all(is_down) && !volume.may_have_requests();
+        is_idle.then(|| peers.choose_job_peer(volume, faults)).flatten()
+    }
+
     pub(crate) fn check(state: &ClusterState) -> Invariants {
         for volume in state.volumes.values() {
             let holders =
                 || volume.attachments.iter().filter_map(|held| state.peers.get(&held.peer));
             let is_granted = holders().all(|peer| peer.rights_on(volume) > Rights::None);
             ensure(is_granted, "a restricted client has attached only what it was granted")?;
-            let may_have_job = volume.attachments.is_empty() || holders().any(Peer::is_restricted);
+            let is_unattended = holders().all(|peer| peer.state == MemberState::Down);
+            let may_have_job = volume.attachments.is_empty()
+                || holders().any(Peer::is_restricted)
+                || (volume.fill.is_some() && is_unattended);
             ensure(volume.job.is_none() || may_have_job, "a trusted attachment replaces a job")?;
         }
         Ok(())

@@ -1,13 +1,14 @@
 //! What a volume still lacks while a restore fills it and clients already use it
-//! (`docs/internals/backups.md`, rules P1 to P6).
+//! (`docs/internals/backups.md`, rules P1 to P8).
 
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use shoal_engine::head::FillOrder;
-use shoal_types::PeerId;
+use shoal_types::{PeerId, mutant};
 use ts_rs::TS;
 
+use crate::Volume;
 use crate::codec::codec_struct;
 use crate::hex::TransferId;
 
@@ -33,7 +34,7 @@ pub struct Fill {
     pub writer: Option<FillWriter>,
     /// Whether the restore fetches only what clients ask for.
     pub is_on_demand: bool,
-    /// Whether a client has attached the volume. From then on, nothing undoes the restore.
+    /// Whether the volume, or another of its group, has had a client. From then on, nothing undoes the restore.
     pub is_used: bool,
     /// The incarnation of the cluster in which the operator has last asked for the restore.
     pub incarnation: u32,
@@ -83,7 +84,20 @@ impl Fill {
     /// Returns whether a recovery of the cluster may have returned to a record from before some ranges
     /// were handed to the clients, who may have written them since (rule P6).
     pub(crate) fn is_in_doubt(&self, incarnation: u32) -> bool {
+        mutant!(FillContinuesAfterRecovery => return false);
         self.is_used && self.incarnation != incarnation
+    }
+
+    /// Lets all requests for the missing ranges fail, if those are in doubt (rule P6).
+    pub(crate) fn withhold_if_in_doubt(&mut self, incarnation: u32) {
+        if self.is_in_doubt(incarnation) {
+            *self = self.advanced(&[], &self.missing);
+        }
+    }
+
+    /// Counts all that was written as lost. Only a volume that has had no client allows that.
+    pub(crate) fn restart(&mut self, size_bytes: u64, incarnation: u32) {
+        *self = Self { is_on_demand: self.is_on_demand, ..Self::new(size_bytes, incarnation) };
     }
 
     /// Records that a client waits for a range, unless that is known, needless, or one too many.
@@ -110,6 +124,26 @@ impl Fill {
         let asked = normalize(vec![range]);
         let missing = subtract(&asked, &subtract(&asked, &self.missing));
         !subtract(&missing, &self.damaged).is_empty()
+    }
+}
+
+impl Volume {
+    /// Makes the volume's restore final, if it has one (rule P5). The new chain epoch makes every store save
+    /// that before it accepts the write of a client (rule P7).
+    pub(crate) fn keep_fill(&mut self) {
+        if let Some(fill) = self.fill.as_mut().filter(|fill| !fill.is_used) {
+            fill.is_used = true;
+            mutant!(FirstUseNotWrittenAhead => return);
+            self.tree.epoch = self.tree.epoch.next();
+        }
+    }
+
+    /// Returns whether an attachment may have a head or a forwarder, whose requests would fail if a job
+    /// took the head (rule P8). A peer that counts as down may only be cut off.
+    pub(crate) fn may_have_requests(&self) -> bool {
+        mutant!(FillDeposesClient => return false);
+        self.head.owner.is_some_and(|owner| self.attachment_of(owner.peer).is_some())
+            || self.forwarders.iter().any(|forwarder| forwarder.is_running)
     }
 }
 

@@ -540,6 +540,8 @@ pub enum RestoreStep {
     },
     /// Ends the restore of a volume that serves clients, and lacks nothing any more.
     Finish {},
+    /// Cancels a restore as if its volume had clients, because another volume of its group has.
+    Keep {},
 }
 
 impl Sites {
@@ -630,4 +632,5 @@ codec_enum!(RestoreStep: u8 {
     8 since 6 => Claim { writer, restarts },
     9 since 6 => Fill { transfer, position, skipped, present, damaged },
     10 since 6 => Finish {},
+    11 since 6 => Keep {},
 });

@@ -50,7 +50,7 @@ pub struct Volume {
     #[serde(default)]
     pub rekey: Option<Encryption>,
     /// The peer that runs the head of a detached volume, to cut a snapshot or to sweep layers, or the proxy
-    /// head of a volume that a restricted client has attached.
+    /// head of a volume that a restricted client has attached. A restore has one while no attachment runs.
     pub job: Option<PeerId>,
     /// The progress of the merges and of the flatten, and whether they are paused.
     pub sweeps: Sweeps,

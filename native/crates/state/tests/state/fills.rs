@@ -4,7 +4,7 @@ use shoal_engine::mutants::Mutant;
 use shoal_state::fixture::{Cluster, attach, begin_snapshots};
 use shoal_state::hex::Hex;
 use shoal_state::*;
-use shoal_types::{PeerId, VolumeId};
+use shoal_types::{DiskId, PeerId, VolumeId};
 
 use super::batches::batch;
 use super::mutants::needs_rule;
@@ -142,4 +142,96 @@ fn a_restore_with_clients_waits_for_the_operator_after_a_recovery() {
     cluster.ok(serve(NEW, false));
     cluster.ok(claim(NEW, 3, false));
     assert_eq!(fill_of(&cluster).damaged, []);
+}
+
+#[test]
+fn a_recovery_fences_the_attempt_and_withholds_the_missing_ranges_at_once() {
+    assert!(needs_rule(Mutant::AttemptOutlivesRecovery, || {
+        let mut cluster = filling();
+        cluster.ok(attach(NEW, 1, None));
+        cluster.state = recover(cluster.state.clone());
+        let order = fill_of(&cluster).order();
+        order.attempt.is_none() && order.damaged == order.missing
+    }));
+}
+
+#[test]
+fn a_recovery_restarts_a_restore_without_clients_before_one_can_attach() {
+    let mut cluster = filling();
+    cluster.state = recover(cluster.state.clone());
+    cluster.ok(attach(NEW, 1, None));
+    cluster.ok(claim(NEW, 2, true));
+    let Fill { missing, damaged, .. } = fill_of(&cluster);
+    assert_eq!([missing, damaged], [vec![(0, SIZE)], vec![]]);
+    assert_eq!(cluster.state.sites().restores[0].position, (0, 0));
+}
+
+#[test]
+fn a_disk_that_a_client_has_written_cannot_join_a_recovery_that_knows_of_no_client() {
+    for is_finished in [false, true] {
+        assert!(needs_rule(Mutant::FirstUseNotWrittenAhead, || {
+            let mut cluster = filling();
+            let recovered = recover(cluster.state.clone());
+            if is_finished {
+                cluster.ok(advance(1, &[(0, SIZE)], &[]));
+                cluster.ok(step(NEW, RestoreStep::Finish {}));
+            }
+            cluster.ok(attach(NEW, 1, None));
+            let verdict = recovered.check_late_disk(DiskId(2), &cluster.state);
+            verdict == Err(NewerDisk::Changed(vec![(NEW, "new".into())]))
+        }));
+    }
+}
+
+#[test]
+fn requests_wait_for_a_damaged_range_once_the_restore_is_resumed() {
+    let mut cluster = filling();
+    cluster.ok(serve(NEW, true));
+    cluster.ok(advance(1, &[], &[(4096, 4096)]));
+    cluster.ok(serve(NEW, false));
+    assert_eq!(fill_of(&cluster).damaged, []);
+    cluster.refused(advance(1, &[(0, SIZE)], &[]));
+    assert_eq!(cluster.state.sites().restores[0].position, (0, 0));
+}
+
+#[test]
+fn a_restore_that_was_kept_for_its_group_is_never_undone() {
+    let mut cluster = filling();
+    cluster.ok(step(NEW, RestoreStep::Keep {}));
+    cluster.ok(serve(NEW, false));
+    cluster.ok(step(NEW, RestoreStep::Cancel {}));
+    assert!(fill_of(&cluster).is_on_demand);
+}
+
+#[test]
+fn a_restore_gets_a_head_while_the_peer_of_its_client_is_shut_down() {
+    let (peer, process) = (PeerId(1), Hex([1; 16]));
+    let job = |cluster: &Cluster| cluster.state.volumes()[&NEW].job;
+    let take_head = |cluster: &mut Cluster| {
+        let Volume { head, attachments, .. } = &cluster.state.volumes()[&NEW];
+        let (generation, expected) = (attachments[0].generation, head.epoch);
+        let basis = TakeBasis::Free;
+        cluster.ok(Command::TakeHead { volume: NEW, peer, process, generation, expected, basis });
+    };
+    let down_with_head = || {
+        let mut cluster = filling();
+        cluster.ok(attach(NEW, 1, None));
+        take_head(&mut cluster);
+        cluster.ok(Command::LeavePeer { peer, process, is_idle: false });
+        cluster
+    };
+    assert!(needs_rule(Mutant::FillDeposesClient, || job(&down_with_head()).is_none()));
+    let shut_down = || {
+        let mut cluster = down_with_head();
+        let head_epoch = cluster.state.volumes()[&NEW].head.epoch;
+        cluster.ok(Command::ReleaseHead { volume: NEW, peer, process, head_epoch });
+        assert_eq!(job(&cluster), Some(PeerId(2)));
+        cluster
+    };
+    let mut cluster = shut_down();
+    cluster.ok(Command::ReturnPeer { peer });
+    assert_eq!(job(&cluster), None);
+    let mut cluster = shut_down();
+    take_head(&mut cluster);
+    assert_eq!(job(&cluster), None);
 }

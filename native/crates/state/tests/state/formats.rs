@@ -536,6 +536,7 @@ fn restores_that_serve_at_level_6() {
         RestoreStep::Claim { writer, restarts: true },
         RestoreStep::Fill { transfer: writer.transfer, position: (1, 2), skipped: vec![(3, 4)], present: vec![(5, 6)], damaged: vec![(7, 8)] },
         RestoreStep::Finish {},
+        RestoreStep::Keep {},
     ];
     let mut parts = steps.map(|step| encode_lowest(&[], &step, u32::MAX)).to_vec();
     parts.push(encode_lowest(&[], &LayerReport::Wanted { offset: 1, length: 2 }, u32::MAX));

@@ -14,6 +14,7 @@ mod costs;
 mod drivers;
 mod erasure;
 mod faults;
+mod fill_rules;
 mod fills;
 mod formats;
 #[path = "../../../../../test/golden/golden.rs"]

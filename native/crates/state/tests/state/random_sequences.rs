@@ -12,6 +12,7 @@ use shoal_state::level;
 use shoal_state::*;
 use shoal_types::PeerId;
 
+use super::fill_rules;
 use super::properties::{check_invariants, check_monotonic};
 use super::random::Generator;
 
@@ -35,6 +36,7 @@ pub(super) fn restore(state: ClusterState) -> Option<ClusterState> {
 fn disturb(generator: &mut Generator, state: &mut ClusterState) {
     let peer = PeerId(1 + generator.random.below(5));
     let next = state.index() + 1;
+    let incarnation = state.incarnation();
     match generator.random.below(1_000) {
         0 => *state = recover(state.clone()),
         1 => *state = restore(state.clone()).unwrap_or_else(|| state.clone()),
@@ -42,6 +44,9 @@ fn disturb(generator: &mut Generator, state: &mut ClusterState) {
         5..=7 => drop(state.apply_conf_change(next, ConfChange::AddVoter { peer })),
         8..=10 => drop(state.apply_conf_change(next, ConfChange::Remove { peer })),
         _ => {}
+    }
+    if state.incarnation() > incarnation {
+        fill_rules::check_recovery(state);
     }
 }
 
@@ -76,11 +81,9 @@ impl Drop for Trace {
     }
 }
 
-/// Runs one sequence, and returns the names of the commands that were accepted.
-fn run(seed: u64) -> BTreeSet<&'static str> {
-    // Every other sequence starts in a cluster of the previous release, and may raise its level.
-    level::act_as(if seed.is_multiple_of(2) { level::NEWEST } else { level::OLDEST });
-    let mut generator = Generator::new(seed);
+/// Runs one sequence, and returns the names of the commands that were accepted, and of their effects on restores.
+fn run(seed: u64, mut generator: Generator, first_level: u32) -> BTreeSet<&'static str> {
+    level::act_as(first_level);
     let mut cluster = Cluster::new(4);
     level::act_as(level::NEWEST);
     // With the default, no volume would stay in the recycle bin until it expires.
@@ -94,12 +97,13 @@ fn run(seed: u64) -> BTreeSet<&'static str> {
         let before = cluster.state.clone();
         let name = command.name();
         trace.commands.push(command.clone());
-        if cluster.run(command).is_err() {
+        if cluster.run(command.clone()).is_err() {
             let is_unchanged = content(before) == content(cluster.state.clone());
             assert!(is_unchanged, "the rejection left changes");
             continue;
         }
         accepted.insert(name);
+        accepted.extend(fill_rules::check_command(&before, &command, &cluster.state));
         check_monotonic(&before, &cluster.state);
         check_invariants(&cluster.state);
         check_claims(&cluster.state);
@@ -130,9 +134,23 @@ fn check_claims(state: &ClusterState) {
 fn no_command_panics_and_a_rejection_changes_nothing() {
     let seeds = seeds(40);
     let is_enough = seeds.end - seeds.start >= 40;
-    let accepted: BTreeSet<&str> = seeds.flat_map(run).collect();
+    // Every other sequence starts in a cluster of the previous release, and may raise its level.
+    let level_of = |seed: u64| if seed.is_multiple_of(2) { level::NEWEST } else { level::OLDEST };
+    let accepted: BTreeSet<&str> =
+        seeds.flat_map(|seed| run(seed, Generator::new(seed), level_of(seed))).collect();
     let samples = crate::formats::every_command();
     let all = samples.iter().map(Command::name);
     let missing: Vec<&str> = all.filter(|name| !accepted.contains(name)).collect();
     assert!(missing.is_empty() || !is_enough, "add these to tests/random: {missing:?}");
+}
+
+#[test]
+fn restores_that_serve_clients_keep_their_rules() {
+    let seeds = seeds(6);
+    let is_enough = seeds.end - seeds.start >= 6;
+    let seen: BTreeSet<&str> = seeds
+        .flat_map(|seed| run(seed, Generator::new(seed).with_fills(), level::NEWEST))
+        .collect();
+    let missing: Vec<_> = fill_rules::EVENTS.iter().filter(|name| !seen.contains(*name)).collect();
+    assert!(missing.is_empty() || !is_enough, "the sequences never reach: {missing:?}");
 }

@@ -75,7 +75,8 @@ fn draw_command(generator: &mut Generator, state: &ClusterState) -> Command {
 }
 
 fn record(seed: u64) -> Sequence {
-    let mut generator = Generator::new(seed);
+    let generator = Generator::new(seed);
+    let mut generator = if seed.is_multiple_of(4) { generator.with_fills() } else { generator };
     let mut state = Cluster::new(4).state;
     let ids = 1_001..1_001 + STEPS_PER_SEQUENCE;
     ids.map(|id| {

@@ -69,7 +69,7 @@ impl LayerHandler<'_> {
     /// of the job starts a new attachment generation.
     pub(crate) fn update_job(&mut self, id: VolumeId) {
         let Some(volume) = self.volumes.get(&id) else { return };
-        // The job of an attached volume is its proxy head, which `Restrictions` assigns.
+        // `Restrictions` assigns the job of an attached volume.
         let job = if volume.attachments.is_empty() {
             self.needs_job(volume)
                 .then(|| self.peers.choose_job_peer(volume, self.faults))

@@ -89,6 +89,7 @@ impl RecoveryHandler<'_> {
         self.layer_handler().update_jobs();
         (0..=skipped).for_each(|_| self.jump_epochs());
         self.journal.skip_incarnations(skipped + 1, JUMP);
+        self.layer_handler().interrupt_fills();
         let name = &self.peers[&survivor].name;
         let message = format!(
             "the cluster was recovered from the state of {name}, as incarnation {}",

@@ -1,10 +1,10 @@
 //! The steps of a restore whose volume serves clients meanwhile (`docs/internals/backups.md`, rules P1 to
-//! P6). Such a restore has no export. It writes through the volume's head, wherever that runs.
+//! P8). Such a restore has no export. It writes through the volume's head, wherever that runs.
 
 use shoal_types::{VolumeId, mutant};
 
 use crate::apply::claims::Action;
-use crate::apply::handlers::SiteHandler;
+use crate::apply::handlers::{LayerHandler, SiteHandler};
 use crate::limits::MISSING_RANGES_MAX;
 use crate::records::fill::FILL_RANGES_MAX;
 use crate::validate::{Checked, check};
@@ -28,15 +28,29 @@ impl SiteHandler<'_> {
         let volume = self.volumes.volume_mut(id);
         let size_bytes = volume.size_bytes;
         let fill = volume.fill.get_or_insert_with(|| Fill::new(size_bytes, incarnation));
+        let job = &mut self.sites.restores[at];
         fill.is_on_demand = is_on_demand;
         if !is_on_demand {
             fill.incarnation = incarnation;
+            // From now on, the requests for these ranges wait for the attempt that tries them again.
+            if !std::mem::take(&mut fill.damaged).is_empty() {
+                fill.writer = None;
+                job.position = (0, 0);
+            }
         }
-        let job = &mut self.sites.restores[at];
         job.source.skips_damage = skips_damage;
         job.status = JobStatus::default();
         self.layer_handler().update_job(id);
         Ok(Applied::Done)
+    }
+
+    /// Lets a restore continue on demand, and rules out that it is ever undone (rule P5).
+    pub(super) fn keep_fill(&mut self, at: usize) -> Outcome {
+        let job = &self.sites.restores[at];
+        let (id, skips_damage) = (job.volume, job.source.skips_damage);
+        check(Kind::Restore, Fault::State, self.volumes[&id].fill.is_some())?;
+        self.volumes.volume_mut(id).keep_fill();
+        self.serve(at, true, skips_damage)
     }
 
     /// Begins an attempt, which fences the earlier ones (rule P2).
@@ -55,17 +69,12 @@ impl SiteHandler<'_> {
             job.position = (0, 0);
         }
         if restarts && !fill.is_used {
-            fill.missing = vec![(0, volume.size_bytes)];
-            fill.incarnation = self.journal.incarnation();
+            fill.restart(volume.size_bytes, self.journal.incarnation());
             job.missing.clear();
         }
         fill.writer = Some(writer);
         fill.damaged.clear();
-        let is_in_doubt = fill.is_in_doubt(self.journal.incarnation());
-        mutant!(FillContinuesAfterRecovery => let is_in_doubt = false);
-        if is_in_doubt {
-            fill = fill.advanced(&[], &fill.missing);
-        }
+        fill.withhold_if_in_doubt(self.journal.incarnation());
         self.volumes.volume_mut(id).fill = Some(fill);
         self.layer_handler().update_job(id);
         Ok(Applied::Done)
@@ -98,7 +107,10 @@ impl SiteHandler<'_> {
         let id = self.sites.restores[at].volume;
         let is_whole = self.volumes[&id].fill.as_ref().is_some_and(|fill| fill.missing.is_empty());
         check(Kind::Restore, Fault::State, is_whole)?;
-        self.volumes.volume_mut(id).fill = None;
+        let volume = self.volumes.volume_mut(id);
+        // A recovery must not return to a record that allows an undo, once a client has written.
+        volume.keep_fill();
+        volume.fill = None;
         self.finish_restore(at);
         self.layer_handler().update_job(id);
         Ok(Applied::Done)
@@ -116,5 +128,28 @@ impl SiteHandler<'_> {
     /// Checks that the restore writes through an export of its own, as one that serves no clients does.
     pub(super) fn check_not_serving(&self, id: VolumeId) -> Checked {
         check(Kind::Restore, Fault::State, self.volumes[&id].fill.is_none())
+    }
+}
+
+impl LayerHandler<'_> {
+    /// Fences all attempts, after a recovery of the cluster (rule P6). A restore without clients starts
+    /// again, because its writes may be lost, and one with clients waits for the operator.
+    pub(crate) fn interrupt_fills(&mut self) {
+        let incarnation = self.journal.incarnation();
+        for at in 0..self.sites.restores.len() {
+            let id = self.sites.restores[at].volume;
+            let volume = &self.volumes[&id];
+            let Some(mut fill) = volume.fill.clone() else { continue };
+            if !fill.is_used {
+                fill.restart(volume.size_bytes, incarnation);
+                self.sites.restores[at].position = (0, 0);
+                self.sites.restores[at].missing.clear();
+            }
+            fill.writer = None;
+            mutant!(AttemptOutlivesRecovery => fill.writer = volume.fill.as_ref().and_then(|old| old.writer));
+            fill.withhold_if_in_doubt(incarnation);
+            self.volumes.volume_mut(id).fill = Some(fill);
+            self.update_job(id);
+        }
     }
 }

@@ -85,6 +85,7 @@ impl SiteHandler<'_> {
             }
             RestoreStep::Fill { .. } => return self.advance_fill(at, step),
             RestoreStep::Finish {} => return self.finish_fill(at),
+            RestoreStep::Keep {} => return self.keep_fill(at),
             RestoreStep::Open { export } => {
                 self.check_not_serving(id)?;
                 if let Some(plan) = &in_place {
@@ -120,9 +121,9 @@ impl SiteHandler<'_> {
     }
 
     fn cancel_restore(&mut self, at: usize) -> Outcome {
-        let RestoreJob { volume: id, in_place, source, .. } = self.sites.restores[at].clone();
+        let RestoreJob { volume: id, in_place, .. } = self.sites.restores[at].clone();
         if self.has_clients(at) {
-            return self.serve(at, true, source.skips_damage);
+            return self.keep_fill(at);
         }
         if let Some(plan) = &in_place {
             self.undo_in_place(id, plan)?;

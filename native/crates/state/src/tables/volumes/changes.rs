@@ -74,9 +74,7 @@ impl Volumes {
         if volume.attachment_of(peer).is_none() {
             volume.job = None;
             volume.generation += 1;
-            if let Some(fill) = &mut volume.fill {
-                fill.is_used = true;
-            }
+            volume.keep_fill();
             let generation = volume.generation;
             volume.attachments.push(Attachment::new(peer, generation, Via::Export));
         }

@@ -5,6 +5,7 @@
 //! then distorted, to cover the arguments that no well-behaved caller sends.
 
 mod distort;
+mod fills;
 mod sites;
 mod topology;
 mod volumes;
@@ -54,6 +55,13 @@ impl Generator {
             subjects.extend(std::iter::repeat_n(subject, (1 + weight * factor) as usize));
         }
         Self { random, subjects }
+    }
+
+    /// Makes two in three commands concern the restores that serve clients, which take many steps.
+    pub fn with_fills(mut self) -> Self {
+        let fills: Subject = fills::fills;
+        self.subjects.extend(std::iter::repeat_n(fills, 2 * self.subjects.len()));
+        self
     }
 
     /// Returns a command that is likely, but not certain, to be accepted in `state`.

@@ -150,6 +150,23 @@ fn mirror_step(draw: &mut Draw<'_>, mirror: &Mirror) -> MirrorStep {
 }
 
 #[rustfmt::skip]
+pub fn backup_target(draw: &mut Draw<'_>) -> Command {
+    Command::SetBackupTarget { target: BackupTarget { name: "t".into(), place: BackupPlace::Directory { path: "/b".into() }, is_encrypted: false, sealed: "box".into(), lock_ms: draw.maybe(10, 5_000), as_of_ms: None } }
+}
+
+#[rustfmt::skip]
+pub fn start_restore(draw: &mut Draw<'_>) -> Command {
+    Command::StartRestore { volume: copy(draw), source: RestoreSource { target: "t".into(), volume: "v".into(), chain: "c".into(), sequence: 1, snapshot: "s".into(), skips_damage: draw.flag(), digest: draw.maybe(10, Hex([5; 32])) }, origin: None }
+}
+
+#[rustfmt::skip]
+pub fn start_restore_in_place(draw: &mut Draw<'_>) -> Command {
+    let source = RestoreSource { target: "t".into(), volume: "v".into(), chain: "c".into(), sequence: 1, snapshot: "s".into(), skips_damage: false, digest: None };
+    let [saved, result] = [(); 2].map(|()| PlannedSnapshot { identity: draw.hex(200), name: draw.name("r", 200) });
+    Command::StartRestoreInPlace { volume: draw.volume(), source, in_place: InPlaceRestore { saved, result: draw.maybe(50, result) } }
+}
+
+#[rustfmt::skip]
 pub fn backups(draw: &mut Draw<'_>) -> Command {
     let sites = &draw.state.sites();
     let target = "t".to_owned();
@@ -161,7 +178,7 @@ pub fn backups(draw: &mut Draw<'_>) -> Command {
     let backup = |change| Command::ChangeBackup { volume, target: "t".into(), change };
     let restore = |change| Command::ChangeRestore { volume: restored, change };
     match if sites.targets.is_empty() { 0 } else { draw.below(28) } {
-        0 => Command::SetBackupTarget { target: BackupTarget { name: target, place: BackupPlace::Directory { path: "/b".into() }, is_encrypted: false, sealed: "box".into(), lock_ms: draw.maybe(10, 5_000), as_of_ms: None } },
+        0 => backup_target(draw),
         1 => Command::RemoveBackupTarget { name: target },
         2 => backup(BackupStep::Schedule { schedule: draw.maybe(60, BackupSchedule { every_ms: 1_000, keep_ms: 2_000, full_every_ms: 3_000, ..Default::default() }) }),
         3 => backup(BackupStep::Request { request: BackupRequest::default() }),
@@ -169,7 +186,7 @@ pub fn backups(draw: &mut Draw<'_>) -> Command {
         6 => backup(BackupStep::Report { status }),
         7 | 8 => backup(BackupStep::Finish { identity }),
         9 => backup(BackupStep::Cancel {}),
-        10 | 11 => Command::StartRestore { volume: copy(draw), source: RestoreSource { target, volume: "v".into(), chain: "c".into(), sequence: 1, snapshot: "s".into(), skips_damage: draw.flag(), digest: draw.maybe(10, Hex([5; 32])) }, origin: None },
+        10 | 11 => start_restore(draw),
         12 | 13 => restore(RestoreStep::Open { export: job_export(draw) }),
         14 | 15 => restore(RestoreStep::Advance { transfer: Hex([4; 8]), position: (0, 0), missing: draw.some(30, [(0, 4096)]), is_done: draw.flag() }),
         16 => restore(RestoreStep::Report { status }),
@@ -177,11 +194,7 @@ pub fn backups(draw: &mut Draw<'_>) -> Command {
         18 => Command::ChangeVerification { target, change: VerifyStep::Schedule { schedule: draw.maybe(80, VerifySchedule { every_ms: 1_000, limit: 1, restores: false }) } },
         19 => Command::ChangeVerification { target, change: draw.one_of([VerifyStep::Advance { position: "p".into() }, VerifyStep::Report { status }, VerifyStep::Finish {}]) },
         20 => backup(BackupStep::Release {}),
-        21 | 22 => {
-            let source = RestoreSource { target, volume: "v".into(), chain: "c".into(), sequence: 1, snapshot: "s".into(), skips_damage: false, digest: None };
-            let [saved, result] = [(); 2].map(|()| PlannedSnapshot { identity: draw.hex(200), name: draw.name("r", 200) });
-            Command::StartRestoreInPlace { volume: draw.volume(), source, in_place: InPlaceRestore { saved, result: draw.maybe(50, result) } }
-        }
+        21 | 22 => start_restore_in_place(draw),
         23..=25 => restore(RestoreStep::Save {}),
         26 => restore(RestoreStep::Seal { transfer: Hex([4; 8]) }),
         _ => restore(RestoreStep::Cancel {}),
