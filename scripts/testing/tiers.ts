@@ -58,6 +58,7 @@ const slowRustTests: Record<string, Record<string, Tier>> = {
     seeds_with_snapshots_pass: 'gate',
     seeds_with_shared_volumes_pass: 'gate',
     seeds_with_erasure_coding_pass: 'gate',
+    volumes_are_linearizable_while_they_are_restored: 'gate',
   },
   state: { 'properties::': 'standard', 'random_sequences::': 'standard' },
   store: {

@@ -121,6 +121,11 @@ impl Observer {
                 .into_iter()
                 .for_each(|kind| cx.counts.add_fault(kind));
         }
+        if cx.plan.has_fills {
+            let state = cx.nodes[peer].state().expect("the peer has a state");
+            let kinds = checks.fills.observe(state, &mut checks.histories, cx);
+            kinds.into_iter().for_each(|kind| cx.counts.add_fault(kind));
+        }
         checks.observe_fences(peer, cx);
         observe_volumes(&summary.volumes, &summary.deleting, cx);
     }

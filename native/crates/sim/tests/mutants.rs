@@ -294,6 +294,14 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
         "options,calm,liveness,paths,audits,aimed-losses,cache,passing-faults,partial-passes,read-leases,restricted",
         270_130_838,
     ),
+    // These need restores that serve clients.
+    (Mutant::MissingRangeRead, "block-status,fills", 20),
+    (Mutant::MissingRangeWritten, "block-status,fills", 20),
+    (Mutant::PresentRangeFilled, "block-status,fills", 20),
+    (Mutant::MissingRangeIsHole, "block-status,fills", 20),
+    (Mutant::WaitingRequestOvertaken, "block-status,fills", 20),
+    (Mutant::UsedRestoreUndone, "block-status,fills", 20),
+    (Mutant::FillDeposesClient, "fills", 11),
 ];
 
 /// Two mutants that only delay a peer, by omitting a repeated message. The seeds of all others were
@@ -330,16 +338,12 @@ const DETECTED_BY_WALK: &[Mutant] = &[
 
 /// Mutants that tests of the engine, the path table, the metadata service or `local` detect.
 const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
-    Mutant::MissingRangeRead,
-    Mutant::MissingRangeWritten,
     Mutant::SupersededFillAccepted,
-    Mutant::PresentRangeFilled,
     Mutant::FillBeforeGrant,
-    Mutant::MissingRangeIsHole,
-    Mutant::WaitingRequestOvertaken,
     Mutant::FillOvertaken,
-    Mutant::UsedRestoreUndone,
     Mutant::FillContinuesAfterRecovery,
+    Mutant::AttemptOutlivesRecovery,
+    Mutant::FirstUseNotWrittenAhead,
     Mutant::H6AcksAcrossEpochs,
     Mutant::RevisionReadmitsSevered,
     Mutant::RefusedSameDataRepeated,

@@ -223,6 +223,15 @@ fn seeds_with_read_leases_and_partial_passes_pass() {
 }
 
 #[test]
+fn volumes_are_linearizable_while_they_are_restored() {
+    let report = run_seeds("mixed,block-status,lifecycle,fills", sample(0..11, 330)).to_string();
+    for event in ["restore in place", "recovery during a restore", "target down", "damaged backup"]
+    {
+        assert!(report.contains(event), "no {event}");
+    }
+}
+
+#[test]
 fn restored_machines_serve_no_outdated_data() {
     let report = run_seeds("plain,restores", sample(1..2, 200));
     assert!(report.to_string().contains("restore with late disks"));

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use shoal_engine::head::Segment;
 use shoal_types::{HeadEpoch, VolumeId};
 
+use super::fills::OUTDATED;
 use super::guarantees::Guarantees;
 use super::losses::Loss;
 use crate::Exemption;
@@ -22,6 +23,8 @@ pub struct Histories {
     rollbacks: BTreeMap<VolumeId, Vec<HeadEpoch>>,
     /// The timelines that began with the content of a snapshot.
     origins: BTreeMap<Timeline, Origin>,
+    /// The timelines that began with a backup, each with the logical time at which its restore ended.
+    restored: BTreeMap<Timeline, Option<u64>>,
     /// The logical time at which each value was submitted.
     write_starts: BTreeMap<u64, u64>,
     /// The newest head of each volume that became active, and the logical time at which it did.
@@ -129,6 +132,26 @@ impl Histories {
         }
     }
 
+    /// Records that a restore is still writing the content with which the volume's timeline begins.
+    pub fn continue_restore(&mut self, volume: VolumeId) {
+        self.restored.insert(self.timeline(volume), None);
+    }
+
+    /// Records that no restore writes to the volume any more.
+    pub fn end_restore(&mut self, volume: VolumeId) {
+        let now = self.now();
+        let own = self.restored.iter_mut().filter(|((of, _), _)| *of == volume);
+        own.for_each(|(_, end)| _ = end.get_or_insert(now));
+    }
+
+    /// Lets a block take `value` once, at any later time.
+    pub fn allow_overwrite(&mut self, volume: VolumeId, block: u64, value: u64) {
+        let now = self.tick();
+        for sector in (block * SECTORS..(block + 1) * SECTORS).filter(|s| is_sampled(*s)) {
+            self.register(self.timeline(volume), sector).add(now, None, Action::Write(value));
+        }
+    }
+
     /// Returns the logical time at which the write of `value` was submitted; 0 for zeros.
     pub fn write_start(&self, value: u64) -> u64 {
         self.write_starts.get(&value).copied().unwrap_or(0)
@@ -204,9 +227,15 @@ impl Histories {
     }
 
     /// Returns the values of other timelines to which a loss may return a sector: those that the
-    /// replica had instead of its snapshot, and those from before a rollback that was missed.
+    /// replica had instead of its snapshot or its backup, and those from before a rollback that was missed.
     fn held_earlier(&self, timeline: Timeline, sector: u64, loss: &Loss) -> BTreeSet<u64> {
         let mut values = BTreeSet::new();
+        if self.restored.get(&timeline).is_some_and(|end| end.is_none_or(|end| loss.since <= end)) {
+            values.extend([0, OUTDATED]);
+            let earlier = timeline.1.checked_sub(1).map(|count| ((timeline.0, count), sector));
+            let register = earlier.and_then(|key| self.registers.get(&key));
+            values.extend(register.into_iter().flat_map(|one| one.held_between(0, u64::MAX)));
+        }
         let Some(origin) = self.origins.get(&timeline) else { return values };
         let mut add = |earlier: Timeline, left_at: u64, until: u64| {
             if loss.since <= left_at {

@@ -5,6 +5,7 @@
 mod audits;
 mod branches;
 mod crossings;
+mod fills;
 mod grants;
 mod guarantees;
 mod histories;
@@ -31,6 +32,7 @@ use crate::context::Context;
 use crate::key_files::Keys;
 use audits::Audits;
 use crossings::Crossings;
+use fills::Fills;
 use grants::Grants;
 use guarantees::Guarantees;
 use ranks::Ranks;
@@ -40,6 +42,7 @@ use time::TimeOrigin;
 
 pub use audits::restores_erased_chunk;
 pub use branches::{find_split, find_unhandled_split, leads_alone};
+pub use fills::{OUTDATED, check_job_head, value_in_backup};
 pub use grants::Grant;
 pub use guarantees::{check_epochs_are_new, has_partial_last_replica, recoveries_before};
 pub use histories::{Histories, OpKind, PendingOp, Timeline, sector_values};
@@ -63,6 +66,7 @@ pub struct Checks {
     pub ledger: Ledger,
     pub keys: Keys,
     pub reservations: Reservations,
+    pub fills: Fills,
     pub grants: Grants,
     pub audits: Audits,
     pub crossings: Crossings,

@@ -280,6 +280,9 @@ impl Clients {
             let is_write = matches!(pending.kind, OpKind::Write(_));
             self.answered.insert((pending.volume, pending.from / SECTORS, is_write));
         }
+        if result.is_ok() {
+            checks.fills.check_order(&pending, self.in_flight.values(), cx);
+        }
         self.check_result(&pending, end, result, checks, cx);
         self.schedule_next_request(&pending, &checks.histories, cx);
     }
@@ -451,8 +454,10 @@ fn has_cause(pending: &PendingOp, error: ClientError, checks: &Checks, cx: &Cont
     let is_write = matches!(pending.kind, OpKind::Write(_));
     match error {
         ClientError::BadBlock { offset } => {
+            let block = offset / BLOCK_BYTES as u64;
             (is_write || pending.kind == OpKind::Read)
-                && checks.atlas.may_return_eio(pending.volume, offset / BLOCK_BYTES as u64, cx)
+                && (checks.fills.was_damaged(pending.volume, block, cx)
+                    || checks.atlas.may_return_eio(pending.volume, block, cx))
         }
         ClientError::NoSpace => {
             is_write && cx.last_full_us.is_some_and(|at| at + FULL_GRACE_US >= pending.start_us)

@@ -10,7 +10,7 @@ use shoal_types::{BLOCK_BYTES, HeadEpoch, PgView, mutant};
 
 use super::SimCluster;
 use super::lanes::{deliver_event, disturb_orders, drop_lane, send_orders};
-use crate::checks::{Checks, is_snapshot_read, recoveries_before};
+use crate::checks::{Checks, check_job_head, is_snapshot_read, recoveries_before};
 use crate::context::{Context, Event, HeadProcess, Requester, ToCluster};
 
 const TICK_US_MAX: u64 = 2_000_000;
@@ -54,6 +54,10 @@ impl SimCluster {
         let volume = config.volume;
         cx.next_head += 1;
         config.chain.is_cached = cx.plan.has_caches;
+        self.checks.fills.note_chain(id, &config.chain);
+        if is_job && config.chain.fill.is_some() && check_job_head(volume, head_epoch, cx) {
+            cx.counts.add_fault("restore of an absent peer's volume");
+        }
         let process = HeadProcess {
             peer,
             volume,
@@ -92,6 +96,7 @@ impl SimCluster {
         if let HeadEvent::Chain { chain, .. } = &mut event {
             chain.is_cached = cx.plan.has_caches;
             disturb_orders(id, chain, cx);
+            self.checks.fills.note_chain(id, chain);
         }
         if let HeadEvent::Resize { size_bytes } = event {
             let used = cx.used_blocks(size_bytes);
@@ -126,10 +131,7 @@ impl SimCluster {
         command: HeadCommand,
         cx: &mut Context,
     ) {
-        if let HeadCommand::Complete { op_id, result, .. } = &command
-            && let Some(outcome) = self.fills.get_mut(op_id)
-        {
-            *outcome = Some(result.is_ok());
+        if self.complete_fill(&command) {
             return;
         }
         let Some(command) = self.on_shared_head_command(id, command, cx) else { return };
@@ -194,7 +196,7 @@ impl SimCluster {
         cx: &mut Context,
     ) {
         let Some(process) = cx.heads.get_mut(&id) else { return };
-        let HeadProcess { volume, head_epoch, generation, .. } = *process;
+        let HeadProcess { volume, head_epoch, generation, is_job, .. } = *process;
         match command {
             HeadCommand::Active { .. } => {
                 process.active = true;
@@ -203,7 +205,10 @@ impl SimCluster {
                 let guarantees = &mut self.checks.guarantees;
                 guarantees.note_head(volume, head_epoch, now);
                 guarantees.note_serving(recoveries_before(volume, head_epoch), cx);
-                self.checks.grants.check_active(volume, generation, head_epoch, cx);
+                // The job of a restore may come between two heads of one attachment (rule P8).
+                if !(is_job && cx.plan.has_fills) {
+                    self.checks.grants.check_active(volume, generation, head_epoch, cx);
+                }
             }
             HeadCommand::Released | HeadCommand::Fenced { .. } => _ = self.drop_head(id, cx),
             _ => {}

@@ -15,6 +15,7 @@
 mod caches;
 mod clients;
 mod connections;
+mod fills;
 mod heads;
 mod lanes;
 mod members;

@@ -99,7 +99,8 @@ impl Operator {
         let shared = false;
         let key = cluster.checks.keys.new_volume_key(80, cx);
         let command = if cx.plan.has_fills && !cx.healing && prefix != UNUSED {
-            fills::start_restore(VolumeCopy { name, size_bytes, block_size, policy, key }, cx)
+            let copy = VolumeCopy { name, size_bytes, block_size, policy, key };
+            fills::start_restore(copy, self.names, cx)
         } else {
             Command::CreateVolume { name, size_bytes, block_size, policy, labels, shared, key }
         };
@@ -165,6 +166,7 @@ pub fn advance_deletion(
     cluster: &mut SimCluster,
     cx: &mut Context,
 ) {
+    cluster.checks.fills.note_deletion(volume);
     match status.attachment {
         Some(held) => detach(volume, held.peer, held.generation, cluster, cx),
         // Wait for its heads, or their writes would go to a layer that the cluster has

@@ -203,9 +203,8 @@ impl Plan {
         plan.upgrades_stores = features.store_upgrade;
         let has_deadlines =
             features.calm || features.paths || features.sites || features.tie_breaker;
-        plan.has_fills = features.fills
-            && plan.scenario.services
-            && !(has_deadlines || plan.scenario.recovers || plan.can_run_full());
+        plan.has_fills =
+            features.fills && plan.scenario.services && !has_deadlines && !plan.can_run_full();
         plan.batches_installs = features.batches;
         plan.takes_shortcuts = features.shortcuts;
         plan.aims_losses = features.aimed_losses && plan.scenario.weights.lost_voters > 0;

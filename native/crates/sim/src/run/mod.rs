@@ -341,6 +341,8 @@ impl Simulation {
             let Some(status) = observe_volume(volume, cx) else { continue };
             if self.operator.is_deleting(volume) {
                 advance_deletion(volume, &status, &mut self.cluster, cx);
+            } else if status.attachment.is_none() && self.fills.keeps_unused(volume, cx) {
+                continue;
             } else if !self.snapshot_operator.advance_offline_action(
                 volume,
                 &status,
@@ -387,7 +389,7 @@ impl Simulation {
         if cx.has_services() {
             repeat_lost_splits(&mut self.cluster, cx);
             self.control.reconcile(&self.admissions, &mut self.cluster, cx);
-            self.fills.operate(&mut self.cluster, cx);
+            self.fills.operate(&mut self.operator, &mut self.cluster, cx);
             self.run_operator(cx);
         } else {
             self.oracle.reconcile(&mut self.cluster.checks.atlas, cx);
