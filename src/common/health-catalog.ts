@@ -562,7 +562,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   restore_incomplete: [
     'warning',
     'restoring.md#damaged-backups',
-    'A restore has skipped damaged ranges, or cannot restore some ranges of a volume that is in use.',
+    'A restore has skipped damaged ranges, cannot restore some ranges of a volume that is in use, or keeps a volume from its schedules.',
   ],
   restore_serving: [
     'notice',

@@ -34,6 +34,12 @@ export function hasClients(state: ClusterState, job: RestoreJobRecord): boolean 
   return fill.is_used || Boolean(isOffered)
 }
 
+/** Returns whether a client may be waiting for the restore of a volume. None on a peer that is down does. */
+export function isAwaited(state: ClusterState, { attachments, fill }: VolumeRecord): boolean {
+  const isDown = (id: number) => state.peers.some(one => one.id === id && one.state === 'down')
+  return attachments.some(({ peer }) => !isDown(peer) || Boolean(fill?.wanted.length))
+}
+
 /** Returns whether a recovery of the cluster may have forgotten ranges that clients have written. */
 export function isInDoubt(state: ClusterState, fill: FillRecord): boolean {
   return fill.is_used && fill.incarnation !== state.incarnation

@@ -13,6 +13,7 @@ export const workloads = [
   'rebuild',
   'clones',
   'branches',
+  'restores',
 ] as const
 /** What else happens. See docs/internals/control-simulator.md. */
 export const features = [
@@ -55,7 +56,7 @@ export const rounds = { short: 2, usual: 12 }
 
 const hourMs = 3_600_000
 const usualWorkloads = [
-  ...workloads.filter(one => !['rebuild', 'clones', 'branches'].includes(one)),
+  ...workloads.filter(one => !['rebuild', 'clones', 'branches', 'restores'].includes(one)),
   'backups' as const,
 ]
 const rebuildShare = 0.05
@@ -63,6 +64,8 @@ const rebuildShare = 0.05
 const clonesShare = 0.12
 /** The part of the seeds of `snapshots` that run `branches` instead. */
 const branchesShare = 0.25
+/** The part of the other seeds of `backups` that run `restores` instead. It is too slow for short ones. */
+const restoresShare = 0.12
 const shares: Record<Feature, number> = {
   faults: 0.8,
   clocks: 0.3,
@@ -101,8 +104,15 @@ export function planOf(seed: number, options: Options): Plan {
   const last = features.slice(6).filter(has)
   const isOfClones = named.length === 0 && workload === 'backups' && dice.chance(clonesShare)
   const isOfBranches = named.length === 0 && workload === 'snapshots' && dice.chance(branchesShare)
+  const isOfRestores =
+    named.length === 0 &&
+    options.rounds > rounds.short &&
+    workload === 'backups' &&
+    dice.chance(restoresShare)
+  const instead =
+    (isOfClones && 'clones') || (isOfBranches && 'branches') || (isOfRestores && 'restores')
   return {
-    workload: (isOfClones && 'clones') || (isOfBranches && 'branches') || workload,
+    workload: instead || workload,
     features: new Set([...first, ...later, ...last]),
     rounds: options.rounds,
     periodMs: ['shares', 'services'].includes(workload) ? 0 : periodMs,

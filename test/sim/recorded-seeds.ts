@@ -75,6 +75,9 @@ export const recordedSeeds: Record<Mutant, Recorded> = {
   ResetRepeats: row(1, 'branches', 2, 'reset-unasked'),
   ResetIgnoresGrant: row(1, 'branches', 8, 'tenant-escapes'),
   ResetLeavesServiceStopped: row(1, 'branches', 1, 'service-owed'),
+  FillHandsOverRegion: row(3, 'restores', 3, 'fill-differs'),
+  FillHandsOverDamage: row(5, 'restores', 3, 'fill-differs'),
+  FillUndoesMember: row(5, 'restores', 3, 'restore-undone'),
 }
 
 /** A change of the product shifts the traces, so the seeds that follow a recorded one count too. */

@@ -16,6 +16,7 @@ import { Faults } from './actors/faults.ts'
 import { Losses } from './actors/losses.ts'
 import { Mirrors } from './actors/mirrors.ts'
 import { Rebuild } from './actors/rebuild.ts'
+import { Restores } from './actors/restores.ts'
 import { Services } from './actors/services.ts'
 import { Shares } from './actors/shares.ts'
 import { Snapshots } from './actors/snapshots.ts'
@@ -48,6 +49,7 @@ const workloadTypes: Record<WorkloadName, new (stage: Stage) => Workload> = {
   rebuild: Rebuild,
   clones: Clones,
   branches: Branches,
+  restores: Restores,
 }
 /** How often the operator follows the findings at the end. Locks can make that take several intervals. */
 const adviceRoundsMax = 12

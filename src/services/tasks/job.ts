@@ -62,6 +62,8 @@ export interface Job {
   volume?: number
   /** The cluster time from which the job should run. */
   dueMs: number
+  /** Shortens the longest wait between two attempts, in ms, below that of its kind. */
+  retryMsMax?: number | undefined
   /** A text that describes the job's work. A running attempt is interrupted when it changes. */
   version: string
   /** Its recorded progress and error. A step has neither this nor `report`, and records its own. */

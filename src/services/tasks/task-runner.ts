@@ -189,12 +189,12 @@ export class TaskRunner {
    * Returns how long a failed job must still wait before its next attempt. The operator can shorten
    * that by clearing the job's error.
    */
-  #backoffLeftMs({ id, kind, status }: Job): number {
+  #backoffLeftMs({ id, kind, status, retryMsMax = Infinity }: Job): number {
     const failure = this.#failures.get(id)
     if (!failure) return 0
     const backoff = backoffs[kind] ?? targetBackoff
     const delayMs = backoff.delayMs(status?.error === null ? 1 : failure.count)
-    return failure.atMs + delayMs - this.#context.clock.monotonicMs()
+    return failure.atMs + Math.min(delayMs, retryMsMax) - this.#context.clock.monotonicMs()
   }
 
   async #attempt(job: Job): Promise<void> {

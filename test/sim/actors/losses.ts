@@ -6,7 +6,7 @@ import type { Cluster } from '../world/cluster.ts'
 import { volumeBlocks } from '../world/storage.ts'
 import type { Stage } from './stage.ts'
 
-/** Loses the newest write of a block, and recovers the cluster, which restarts its control processes. */
+/** Loses the newest write of a block, and recovers the cluster. */
 export function loseByRecovery(
   stage: Stage,
   cluster: Cluster,
@@ -14,6 +14,11 @@ export function loseByRecovery(
   block: number,
 ): void {
   lose(stage, cluster, volume, block)
+  recoverCluster(cluster)
+}
+
+/** Begins a new incarnation of the cluster, which restarts its control processes. */
+export function recoverCluster(cluster: Cluster): void {
   const running = cluster.peers.filter(peer => peer.control)
   for (const peer of running) peer.kill()
   cluster.commit({ type: 'raise_incarnation', expected: cluster.state.incarnation }, 'data')

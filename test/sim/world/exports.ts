@@ -2,9 +2,10 @@
 // record or to one attempt of a restore, so a fence or a rollback in the cluster state ends it, as it does
 // in the data process.
 import type { ErrorCode } from '../../../src/common/errors.ts'
-import type { VolumeRecord } from '../../../src/data/state.ts'
+import { attachmentOn, type VolumeRecord } from '../../../src/data/state.ts'
 import type { ByteRange, TransferExport } from '../../../src/native.ts'
 import type { ControlProcess } from './control-process.ts'
+import type { Peer } from './peer.ts'
 import { type Blocks, blockBytes } from './storage.ts'
 
 /** What a method of the addon returns instead of throwing. */
@@ -24,16 +25,24 @@ export function orFailure<T>(work: () => Promise<T>): Promise<T | Failure> {
   })
 }
 
-/** A connection to an export of the local peer. All its methods throw `IoError` once that has ended. */
+/** Runs `work` with a socket that leads to the exports of the peer `name`. That is its name. */
+export function throughTunnel<T>(_: unknown, name: string, work: (socket: string) => Promise<T>) {
+  return work(name)
+}
+
+/** A connection to an export. All its methods throw `IoError` once that has ended. */
 export class Connection {
   readonly #process: ControlProcess
   readonly #export: number | undefined
   /** The ID of the volume and the attempt, for the export of a restore. */
   readonly #fill: [volume: number, transfer: string] | undefined
+  /** The peer of the export. Only a restore uses that of another. */
+  readonly #host: Peer
 
-  constructor(process: ControlProcess, { name }: TransferExport) {
+  constructor(process: ControlProcess, { name, socket }: TransferExport) {
     this.#process = process
-    const { state } = process.peer.cluster
+    const { state, peers } = process.peer.cluster
+    this.#host = peers.find(one => one.name === socket) ?? process.peer
     const [, filled, transfer] = /^restore\/(\d+)\/(\w+)$/.exec(name) ?? []
     if (transfer) {
       this.#fill = [Number(filled), transfer]
@@ -94,7 +103,11 @@ export class Connection {
     const volume = [...volumes, ...readers].find(one => one.id === id)
     if (!volume || (transfer && transfer !== volume.fill?.writer?.transfer))
       throw new IoError('the export has ended')
-    if (!peer.cluster.reaches(peer)) throw new IoError('the volume cannot reach its replicas')
+    const { id: host } = this.#host
+    if (transfer && volume.job !== host && !attachmentOn(volume, host))
+      throw new IoError('the head is on another peer')
+    if (!peer.cluster.reaches(peer) || !peer.cluster.reaches(this.#host))
+      throw new IoError('the volume cannot reach its replicas')
     const owner = volumes.find(one => one.id === (volume.parent?.volume ?? volume.id))!
     if (peer.cluster.hasLostRanges(owner) || peer.cluster.isCorrupt(volume))
       throw new IoError('the volume has lost blocks')

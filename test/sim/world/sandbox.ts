@@ -12,9 +12,11 @@ import { native } from '../../../src/native.ts'
 // The product imports this module on first use, which would take real time.
 import { S3Bucket } from '../../../src/services/buckets/s3/s3.ts'
 import { LocalServices } from '../../../src/services/failover/local-services.ts'
+import { Tunnels } from '../../../src/services/remote-api/tunnels.ts'
 import { callLocally } from './api.ts'
 import { SimObject, SimPart } from './backup-object.ts'
 import { ControlProcess } from './control-process.ts'
+import { throughTunnel } from './exports.ts'
 import { currentProcess, type Process } from './scheduler.ts'
 import { SimTransfer } from './transfer.ts'
 
@@ -64,6 +66,7 @@ export function installSandbox(): void {
   // A signature is computed on another thread, and the simulated bucket checks none.
   replace(S3Bucket.prototype, 'sign', async (_, request) => request)
   replace(ApiClient.prototype, 'call', callLocally)
+  replace(Tunnels.prototype, 'withSocketOf', throughTunnel)
   const locals = LocalServices.prototype
   replace(locals, 'leftovers', process => process.peer.shares.leftovers())
   replace(locals, 'open', (process, service) => process.peer.shares.open(process, service))

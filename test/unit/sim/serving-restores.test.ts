@@ -3,6 +3,8 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { volumeNamed } from '../../../src/data/state-delta.ts'
+import { heldRequestFindings } from '../../../src/services/volume/health/held-requests.ts'
+import { VolumeClients } from '../../sim/actors/volume-clients.ts'
 import { setUp } from '../../sim/group-site.ts'
 import { job, type Site, simulate, useLevel5 } from '../../sim/site.ts'
 import { blockBytes } from '../../sim/world/storage.ts'
@@ -59,6 +61,7 @@ test('one client keeps the whole group of a cancelled rollback at the instant of
     const reply = await stage.require(cluster, 'backup.cancel', { body: { volume: 'data' } })
     assert.is(reply.cancelled, 'copying')
     assert.ok((await restores(site)).every(one => one.state === 'on_demand' && !one.task))
+    assert.ok((await site.codes()).includes('restore_incomplete'), 'they get no backups')
     cluster.ioMsMax = 10
     for (const name of members)
       await stage.require(cluster, 'backup.restore', {
@@ -86,6 +89,66 @@ test('after a recovery of the cluster, a restore with clients waits for the oper
     await stage.require(cluster, 'backup.restore', { body: { ...body, resume: true } })
     await world.pass(30_000)
     assert.equal([await restores(site), contentOf(site, 'new')], [[], contentOf(site, 'db')])
+  }))
+
+test('a restore continues while the peer of its client is shut down', () =>
+  simulate(async site => {
+    const { stage, cluster, world } = site
+    await backUp(site)
+    site.bucket.fault = 'slow'
+    await stage.require(cluster, 'backup.restore', { body: { ...job, name: 'new' } })
+    const [clients, peer] = [new VolumeClients(cluster, () => undefined), cluster.peers[0]!]
+    const { id } = volumeOf(site, 'new')
+    assert.ok(clients.attach(id, peer.id) && clients.release(id))
+    cluster.commit({ type: 'leave_peer', peer: peer.id, process: '0'.repeat(32) }, 'data')
+    peer.setPowered(false)
+    assert.ok(volumeOf(site, 'new').fill!.missing.length > 0)
+    site.bucket.fault = null
+    await world.pass(30_000)
+    assert.equal([await restores(site), contentOf(site, 'new')], [[], contentOf(site, 'db')])
+    assert.is(volumeOf(site, 'new').attachments[0]!.peer, peer.id)
+  }))
+
+test('a read that waits for the target is blamed on it, and is answered soon after its return', () =>
+  simulate(async site => {
+    const { stage, cluster, world, bucket } = site
+    await backUp(site)
+    const body = { ...job, name: 'new', on_demand: true }
+    await stage.require(cluster, 'backup.restore', { body })
+    const [clients, volume] = [
+      new VolumeClients(cluster, () => undefined),
+      volumeOf(site, 'new').id,
+    ]
+    bucket.fault = 'down'
+    clients.attach(volume, 1)
+    clients.submit({ volume, index: 0 })
+    await world.outside.sleep(120_000)
+    assert.is((await restores(site))[0]!.state, 'failed')
+    const [held] = heldRequestFindings(cluster.state, 1, [{ volume, hold: { type: 'replicas' } }])
+    assert.match(held!.message, 'the restore has not fetched')
+    bucket.fault = null
+    await world.outside.sleep(3_000)
+    assert.equal(clients.waiting, [])
+    await world.settle()
+    assert.not((await site.codes()).includes('restore_failed'))
+  }))
+
+test('a cancellation during an outage of the target leaves a whole group on demand', () =>
+  simulate(async site => {
+    const { stage, cluster, world, bucket } = site
+    await setUp(site, 3)
+    cluster.ioMsMax = 60_000
+    const body = { target: 'vault', volume: 'log', suffix: '-new' }
+    await stage.require(cluster, 'backup.restore_group', { body })
+    bucket.fault = 'down'
+    assert.ok(attach(site, 'log-new'))
+    await stage.require(cluster, 'backup.cancel', { body: { volume: 'data-new' } })
+    await world.outside.sleep(120_000)
+    cluster.ioMsMax = 10
+    bucket.fault = null
+    await world.outside.sleep(60_000)
+    const states = (await restores(site)).map(one => [one.state, one.has_clients])
+    assert.equal(states, Array(3).fill(['on_demand', true]))
   }))
 
 test.run()

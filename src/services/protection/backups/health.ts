@@ -28,7 +28,11 @@ import {
 import { fillOf, isInDoubt } from '../../../state/fills.ts'
 import { parentOf } from '../../../state/lookups.ts'
 import { lockInForceMs } from '../../../state/schedules/obligations.ts'
-import { backupSchedulesIn, type NamedSchedule } from '../../../state/schedules/records.ts'
+import {
+  backupSchedulesIn,
+  type NamedSchedule,
+  schedulesOf,
+} from '../../../state/schedules/records.ts'
 import { isBackupLate, isVerifyLate, verifyStatus, volumeById } from '../../../state/sites.ts'
 import type { HealthSource } from '../../cluster/health-source.ts'
 import { fullName } from './format/layout.ts'
@@ -280,7 +284,8 @@ function verifyFinding(
 /** Returns the finding for a volume that clients use, or can use for long, before it has all of its data. */
 function fillFinding(state: ClusterState, job: RestoreJobRecord): Finding | undefined {
   const fill = fillOf(state, job)
-  const { name, recycled } = volumeById(state, job.volume)
+  const volume = volumeById(state, job.volume)
+  const { name, recycled } = volume
   if (!fill || recycled || !(fill.is_used || fill.is_on_demand)) return undefined
   const backup = fullName(job.source.target, job.source)
   const resume = `shoal backup restore ${name} --resume`
@@ -300,6 +305,14 @@ function fillFinding(state: ClusterState, job: RestoreJobRecord): Finding | unde
       next: `repair the backup, and run: ${resume}; or, to accept older data or zeros there, add --skip-damaged`,
     }
   }
+  if (fill.is_on_demand && schedulesOf(state, volume).length > 0) {
+    return {
+      health: 'warn',
+      code: 'restore_incomplete',
+      message: `${name} gets none of its scheduled snapshots and backups, because it is restored from ${backup} only on demand`,
+      next: `to restore all of it: ${resume}`,
+    }
+  }
   return {
     health: 'ok',
     code: 'restore_serving',
@@ -315,7 +328,7 @@ function restoreFinding(state: ClusterState, job: RestoreJobRecord): Finding | u
     const next = `shoal backup status lists them; to dismiss this: shoal backup cancel ${name}`
     return { health: 'warn', code: 'restore_incomplete', message, next }
   }
-  if (!job.status.error) return undefined
+  if (!job.status.error || recycled) return undefined
   const message = `the restore of ${name} is retrying: ${job.status.error.message}`
   return {
     health: 'warn',

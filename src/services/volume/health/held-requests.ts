@@ -14,6 +14,8 @@ import { volumeWithId } from '../../../state/lookups.ts'
 
 const namedMax = 20
 
+type Cause = Hold | { type: 'restore' }
+
 /**
  * Returns one finding for each peer and reason. `own` are the volumes of the peer `self`. The last report
  * of another peer that is down is obsolete.
@@ -26,12 +28,13 @@ export function heldRequestFindings(
   const published = heldRequests.all(state)
   return state.peers.flatMap(peer => {
     const reported = peer.state === 'down' ? [] : (published.get(`${peer.id}`) ?? [])
-    const byHold = Map.groupBy(peer.id === self ? own : reported, one => JSON.stringify(one.hold))
+    const all = peer.id === self ? own : reported
+    const byHold = Map.groupBy(all, one => JSON.stringify(causeOf(state, one)))
     return [...byHold.values()].flatMap((held): Finding[] => {
       const names = held.flatMap(one => volumeWithId(state, one.volume)?.name ?? []).sort()
       if (names.length === 0) return []
       const more = names.length > namedMax ? ` and ${names.length - namedMax} more` : ''
-      const [reason, next] = explain(held[0]!.hold, peer.name, names[0]!)
+      const [reason, next] = explain(causeOf(state, held[0]!), peer.name, names[0]!)
       const subject = `${names.slice(0, namedMax).join(', ')}${more} on ${peer.name}`
       const message = `requests to ${subject} have waited for more than 10 s: ${reason}`
       return [{ health: 'warn', code: 'requests_held', message, next }]
@@ -39,9 +42,20 @@ export function heldRequestFindings(
   })
 }
 
+/** The data process cannot tell a request that waits for a restore from one that waits for its replicas. */
+function causeOf(state: ClusterState, { volume, hold }: HeldVolume): Cause {
+  const isWanted = Boolean(volumeWithId(state, volume)?.fill?.wanted.length)
+  return isWanted && ['head', 'replicas'].includes(hold.type) ? { type: 'restore' } : hold
+}
+
 /** Returns the reason and the way out in words. */
-function explain(hold: Hold, peer: string, volume: string): [reason: string, next: string] {
+function explain(hold: Cause, peer: string, volume: string): [reason: string, next: string] {
   switch (hold.type) {
+    case 'restore':
+      return [
+        'they need ranges that the restore has not fetched from its backup yet',
+        'check the restore and its target: shoal backup status',
+      ]
     case 'writer':
       return [
         `a client on host ${hold.host} wants to write, and another on host ${hold.rival} has not closed the export`,

@@ -1,5 +1,6 @@
 // Divides the steps of a restore between its background copy and the ranges for which clients wait
 // (docs/internals/backups.md). It does no I/O. Each byte gets its steps in their order, from one of the two.
+import { mutant } from '../../../../common/mutants.ts'
 import { clip, endOf, intersect, mergeRanges, type Range, subtract } from '../format/ranges.ts'
 import type { PlannedStep } from '../format/steps.ts'
 
@@ -116,6 +117,7 @@ export class FillPlan {
 
   /** Returns the ranges that are not complete. */
   unfinished(): Range[] {
+    if (mutant('FillHandsOverRegion')) return this.#left
     return mergeRanges([...this.#left, ...[...this.#regions].map(one => one.range)], Infinity)
   }
 

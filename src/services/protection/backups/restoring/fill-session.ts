@@ -5,6 +5,7 @@
 import { setMaxListeners } from 'node:events'
 import { type Clock, sleep } from '../../../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../../../common/errors.ts'
+import { mutant } from '../../../../common/mutants.ts'
 import { Slots } from '../../../../common/slots.ts'
 import type { ClusterPort } from '../../../../data/cluster-port.ts'
 import type { ClusterState, FillRecord, RestoreJobRecord } from '../../../../data/state.ts'
@@ -112,12 +113,24 @@ export class FillSession {
     await cluster.until(Infinity, async () => {
       const state = await cluster.state()
       if (this.#signal.aborted) return true
-      for (const range of follow(state).wanted) this.#demand(range, true)
+      const { wanted } = follow(state)
+      for (const range of wanted) this.#demand(range, true)
+      if (fill.is_on_demand && (wanted.length === 0 || this.#lastRegionMs > -Infinity))
+        this.#clearError()
       this.#ahead = this.#ahead.filter(range => !this.#demand(range, false))
       if (fill.is_on_demand && clock.monotonicMs() > this.#lastRegionMs + idleMs)
         parts.drop(() => true)
       return undefined
     })
+  }
+
+  /** Withdraws the error of an earlier attempt. On demand, there is no progress whose report would do that. */
+  #clearError(): void {
+    const { cluster, job } = this.#init
+    if (!job.status.error) return
+    job.status = { progress: null, error: null }
+    const report = restoreStep(job.volume, { step: 'report', status: job.status })
+    this.#start(async () => void (await cluster.change(() => report)))
   }
 
   /** Starts the regions that restore `range`, and returns false if there is no room for all of them. */
@@ -141,6 +154,7 @@ export class FillSession {
       await this.#apply(step, content, () => plan.within(step, region)).catch(thrown => {
         // Unless the restore is on demand, the damage fails its task, and it continues on demand.
         if (!fill.is_on_demand || toShoalError(thrown).code !== 'would_lose_data') throw thrown
+        if (mutant('FillHandsOverDamage')) return
         const lost = mergeRanges(clip(step.writes, region.range), 8)
         this.#damaged = mergeRanges([...this.#damaged, ...lost], Infinity)
       })

@@ -8,13 +8,12 @@ import { Slots } from '../../../../common/slots.ts'
 import {
   type ClusterState,
   type FillRecord,
-  isAttached,
   peerName,
   type RestoreJobRecord,
 } from '../../../../data/state.ts'
 import type { TransferExport } from '../../../../native.ts'
 import { interruptsCopy, startCopy } from '../../../../state/documents/accepted-loss.ts'
-import { fillHeadPeer, fillOf, fillRunner, isInDoubt } from '../../../../state/fills.ts'
+import { fillHeadPeer, fillOf, fillRunner, isAwaited, isInDoubt } from '../../../../state/fills.ts'
 import { isServing, restoreJobId, volumeById } from '../../../../state/sites.ts'
 import type { Attempt, Job } from '../../../tasks/job.ts'
 import type { Placement } from '../../../tasks/queues.ts'
@@ -47,6 +46,8 @@ import { groupSizeOf, jointRestores, noteRestored, taskOfRestore } from './resto
 const copiesMax = 8
 /** How long a failed session waits to learn that the head has changed, which is no error. */
 const headChangeMs = 1_000
+/** The longest wait between two attempts: while the request of a client waits, and otherwise. */
+const retryMsMax = { wanted: 1_000, background: 15_000 }
 
 /** What the sessions of one attempt share. */
 interface Run {
@@ -68,8 +69,8 @@ interface Claim {
 
 /** Returns where a restore with a `fill` runs. Its job has no queue while a client may wait for it. */
 export function fillPlacement(state: ClusterState, job: RestoreJobRecord): Placement {
-  const isAwaited = isAttached(volumeById(state, job.volume)) || !isServing(state, job)
-  const kind = isAwaited ? 'fetch' : 'restore'
+  const isUrgent = isAwaited(state, volumeById(state, job.volume)) || !isServing(state, job)
+  const kind = isUrgent ? 'fetch' : 'restore'
   return {
     id: restoreJobId(job),
     kind,
@@ -108,13 +109,15 @@ export class Filler {
 
   /** Returns the job of a restore, unless it has no work. */
   job(state: ClusterState, job: RestoreJobRecord): Job | undefined {
-    const { missing, is_on_demand, incarnation } = fillOf(state, job)!
+    const { missing, wanted, is_on_demand, incarnation } = fillOf(state, job)!
     const placement = fillPlacement(state, job)
     const hasWork =
       missing.length === 0
         ? endingWith(state, job)[0] === job
         : !is_on_demand || placement.kind === 'fetch'
-    if (!hasWork) return undefined
+    // An attempt without work withdraws the error of the last one.
+    const hasError = job.status.error !== null
+    if (volumeById(state, job.volume).recycled || !(hasWork || hasError)) return undefined
     const { sealed } = state.sites.targets.find(one => one.name === job.source.target)!
     return {
       ...placement,
@@ -122,15 +125,28 @@ export class Filler {
       urgency: { bytes: volumeById(state, job.volume).size_bytes },
       volume: job.volume,
       dueMs: 0,
-      version: JSON.stringify([sealed, is_on_demand, incarnation, job.source, job.in_place]),
+      // Each attempt on a full pool would download parts in vain.
+      ...(job.status.error?.code !== 'no_space' && {
+        retryMsMax: wanted.length > 0 ? retryMsMax.wanted : retryMsMax.background,
+      }),
+      version: JSON.stringify([
+        sealed,
+        hasWork,
+        is_on_demand,
+        incarnation,
+        job.source,
+        job.in_place,
+      ]),
       status: job.status,
       report: status => restoreStep(job.volume, { step: 'report', status }),
-      run: attempt =>
-        this.#run(job, attempt).catch(async thrown => {
+      run: async attempt => {
+        if (!hasWork) return
+        await this.#run(job, attempt).catch(async thrown => {
           const error = toShoalError(thrown)
           if (error.code !== 'would_lose_data') throw thrown
           await failRestore(this.#context.cluster, this.#targets, job, error)
-        }),
+        })
+      },
     }
   }
 
@@ -205,7 +221,7 @@ export class Filler {
     const volume = volumeById(state, job.volume)
     const peer = fillHeadPeer(state, volume)
     // A restore on demand has a head only while it has clients.
-    if (fill.missing.length === 0 || (fill.is_on_demand && !isAttached(volume))) return
+    if (fill.missing.length === 0 || (fill.is_on_demand && !isAwaited(state, volume))) return
     await this.#refuseUnusable(run, claim)
     const follow = (now: ClusterState) => {
       const present = presentOf(now, job) && fillOf(now, job)

@@ -3,8 +3,9 @@
 // a task and the task itself. They are also undone together, or else all continue on demand.
 
 import { ShoalError } from '../../../../common/errors.ts'
+import { mutant } from '../../../../common/mutants.ts'
 import type { ClusterPort } from '../../../../data/cluster-port.ts'
-import type { Command, DocumentWrite } from '../../../../data/command.ts'
+import type { Command, DocumentWrite, RestoreStep } from '../../../../data/command.ts'
 import { Collection } from '../../../../data/documents.ts'
 import { hasLevel } from '../../../../data/level.ts'
 import type { ClusterState, DocumentRecord, RestoreJobRecord } from '../../../../data/state.ts'
@@ -242,11 +243,10 @@ function runningOf(state: ClusterState, task: string): RestoreJobRecord[] {
 /** If only some volumes of a group were undone, the others would hold a different instant. */
 function cancellationsOf(state: ClusterState, jobs: readonly RestoreJobRecord[]): Command[] {
   const areKept = jobs.some(job => hasClients(state, job))
-  return jobs.map(({ volume, source: { skips_damage = false } }) => ({
-    type: 'change_restore',
-    volume,
-    change: areKept ? { step: 'serve', is_on_demand: true, skips_damage } : { step: 'cancel' },
-  }))
+  let change: RestoreStep = { step: areKept ? 'keep' : 'cancel' }
+  if (mutant('FillUndoesMember') && areKept)
+    change = { step: 'serve', is_on_demand: true, skips_damage: false }
+  return jobs.map(({ volume }) => ({ type: 'change_restore', volume, change }))
 }
 
 function gapsError(volumes: string[]): ShoalError {
