@@ -807,7 +807,7 @@ export type FillRecord = {
   writer: FillWriter | null
   /** Whether the restore fetches only what clients ask for. */
   is_on_demand: boolean
-  /** Whether the volume, or another of its group, has had a client. From then on, nothing undoes the restore. */
+  /** Whether the volume or its group has had a client. From then on, nothing undoes the restore. */
   is_used: boolean
   /** The incarnation of the cluster in which the operator has last asked for the restore. */
   incarnation: number

@@ -226,7 +226,9 @@ pub fn check_job_head(volume: VolumeId, head_epoch: HeadEpoch, cx: &Context) -> 
             && attachments.iter().any(|held| (held.peer, held.generation) == holder)
     };
     // The forwarders of a shared volume outlive their heads.
-    if let Some(head) = cx.heads.values().find(is_deposed).filter(|_| cx.plan.shared.is_none()) {
+    if cx.plan.shared.is_none()
+        && let Some(head) = cx.heads.values().find(is_deposed)
+    {
         cx.fail(format!("a job has deposed the head of volume {volume} on peer {}", head.peer));
     }
     !attachments.is_empty()

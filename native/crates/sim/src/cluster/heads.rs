@@ -131,7 +131,7 @@ impl SimCluster {
         command: HeadCommand,
         cx: &mut Context,
     ) {
-        if self.complete_fill(&command) {
+        if self.fills.complete(&command) {
             return;
         }
         let Some(command) = self.on_shared_head_command(id, command, cx) else { return };

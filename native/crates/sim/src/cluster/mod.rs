@@ -29,8 +29,6 @@ mod shared;
 mod shared_links;
 mod supervision;
 
-use std::collections::BTreeMap;
-
 use shoal_engine::head::HeadEvent;
 use shoal_engine::member::MemberEvent;
 use shoal_engine::shared::SharedEvent;
@@ -54,14 +52,14 @@ pub use heads::Launch;
 pub use metadata::handshake::{hello_nonce, identify};
 pub use metadata::tie_breaker::{CHECK_INTERVAL_US, storage_record};
 pub use metadata::{BarrierPurpose, Metadata, Unreserved};
+pub use sequencing::{send_before_grant, ungranted_head};
 pub use shared_links::{SharedLinks, schedule_shared};
 
 pub struct SimCluster {
     pub checks: Checks,
     pub observer: Observer,
     pub clients: Clients,
-    /// The requests of restores by their IDs, and whether each has succeeded, once it is answered.
-    pub fills: BTreeMap<u64, Option<bool>>,
+    pub fills: fills::FillRequests,
     pub connections: Connections,
     pub links: SharedLinks,
     pub ports: Ports,
@@ -111,7 +109,7 @@ impl SimCluster {
             checks: Checks::default(),
             observer: Observer::default(),
             clients: Clients::default(),
-            fills: BTreeMap::new(),
+            fills: fills::FillRequests::default(),
             connections: Connections::new(),
             links: SharedLinks::default(),
             ports: Ports::default(),

@@ -94,21 +94,6 @@ impl SimCluster {
         self.entry(peer, volume).is_some_and(|e| e.state == HeadState::Fenced && !e.is_job)
     }
 
-    /// Returns the peer and the key of a head of the volume whose grant has not been committed yet.
-    pub fn ungranted_head(&self, volume: VolumeId, cx: &Context) -> Option<(u64, HeadKey)> {
-        let owner = cx.committed.volumes.get(&volume)?.owner.map(|(peer, _)| peer);
-        (0..cx.plan.peers).filter(|peer| owner != Some(*peer)).find_map(|peer| {
-            let mut waiting = self.processes[peer].heads.waiting.iter();
-            waiting.find(|(_, head)| head.config.volume == volume).map(|(key, _)| (peer, *key))
-        })
-    }
-
-    /// Delivers an event to a head that `ungranted_head` has just returned.
-    pub fn send_before_grant(&mut self, (peer, key): (u64, HeadKey), event: HeadEvent) {
-        let head = self.processes[peer].heads.waiting.get_mut(&key).expect("it waits");
-        head.events.push(event);
-    }
-
     /// Passes an input to the peer's sequencer, and executes its actions.
     pub fn sequence(&mut self, peer: u64, input: Input, cx: &mut Context) {
         if let Input::Volume(volume, input) = &input
@@ -362,4 +347,23 @@ impl SimCluster {
         excuse_endpoints(peer, cx);
         self.sequence(peer, Input::FenceAll, cx);
     }
+}
+
+/// Returns the peer and the key of a head of the volume whose grant has not been committed yet.
+pub fn ungranted_head(
+    volume: VolumeId,
+    cluster: &SimCluster,
+    cx: &Context,
+) -> Option<(u64, HeadKey)> {
+    let owner = cx.committed.volumes.get(&volume)?.owner.map(|(peer, _)| peer);
+    (0..cx.plan.peers).filter(|peer| owner != Some(*peer)).find_map(|peer| {
+        let mut waiting = cluster.processes[peer].heads.waiting.iter();
+        waiting.find(|(_, head)| head.config.volume == volume).map(|(key, _)| (peer, *key))
+    })
+}
+
+/// Delivers an event to a head that `ungranted_head` has just returned.
+pub fn send_before_grant((peer, key): (u64, HeadKey), event: HeadEvent, cluster: &mut SimCluster) {
+    let head = cluster.processes[peer].heads.waiting.get_mut(&key).expect("it waits");
+    head.events.push(event);
 }

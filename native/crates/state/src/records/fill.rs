@@ -34,7 +34,7 @@ pub struct Fill {
     pub writer: Option<FillWriter>,
     /// Whether the restore fetches only what clients ask for.
     pub is_on_demand: bool,
-    /// Whether the volume, or another of its group, has had a client. From then on, nothing undoes the restore.
+    /// Whether the volume or its group has had a client. From then on, nothing undoes the restore.
     pub is_used: bool,
     /// The incarnation of the cluster in which the operator has last asked for the restore.
     pub incarnation: u32,

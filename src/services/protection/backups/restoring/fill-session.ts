@@ -124,7 +124,7 @@ export class FillSession {
     })
   }
 
-  /** Withdraws the error of an earlier attempt. On demand, there is no progress whose report would do that. */
+  /** Withdraws the error of an earlier attempt. On demand, no report of the progress does that. */
   #clearError(): void {
     const { cluster, job } = this.#init
     if (!job.status.error) return

@@ -243,9 +243,9 @@ function runningOf(state: ClusterState, task: string): RestoreJobRecord[] {
 /** If only some volumes of a group were undone, the others would hold a different instant. */
 function cancellationsOf(state: ClusterState, jobs: readonly RestoreJobRecord[]): Command[] {
   const areKept = jobs.some(job => hasClients(state, job))
-  let change: RestoreStep = { step: areKept ? 'keep' : 'cancel' }
-  if (mutant('FillUndoesMember') && areKept)
-    change = { step: 'serve', is_on_demand: true, skips_damage: false }
+  let keep: RestoreStep = { step: 'keep' }
+  if (mutant('FillUndoesMember')) keep = { step: 'serve', is_on_demand: true, skips_damage: false }
+  const change: RestoreStep = areKept ? keep : { step: 'cancel' }
   return jobs.map(({ volume }) => ({ type: 'change_restore', volume, change }))
 }
 

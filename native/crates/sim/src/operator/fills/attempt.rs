@@ -11,7 +11,7 @@ use shoal_types::{BLOCK_BYTES, VolumeId};
 
 use super::{Target, happens};
 use crate::checks::{OUTDATED, value_in_backup};
-use crate::cluster::SimCluster;
+use crate::cluster::{SimCluster, send_before_grant, ungranted_head};
 use crate::context::Context;
 use crate::history::value::{SECTORS, fill};
 
@@ -131,7 +131,7 @@ impl Attempt {
     /// Collects the answer to the last request, and returns whether the attempt may continue.
     fn is_ready(&mut self, cluster: &mut SimCluster, cx: &mut Context) -> bool {
         if let Some((op_id, head)) = self.request {
-            match cluster.fills[&op_id] {
+            match cluster.fills.outcome(op_id) {
                 None if cx.heads.contains_key(&head) => return false,
                 outcome => self.has_failed = outcome != Some(true),
             }
@@ -189,11 +189,11 @@ impl Attempt {
     /// Writes older data into a block that it has handed over, as only a faulty attempt would. That goes to a
     /// head that knows of the handover, or that cannot be granted before it does (rule P2).
     fn repeat_old_write(&self, cluster: &mut SimCluster, cx: &mut Context) {
-        let Some(block) = self.handed_over.filter(|_| !cx.is_calm()) else { return };
+        let (Some(block), false) = (self.handed_over, cx.is_calm()) else { return };
         let op = || ClientOp::Write { offset: block * BLOCK, data: fill(OUTDATED, SECTORS) };
-        if let Some(waiting) = cluster.ungranted_head(self.volume, cx) {
+        if let Some(waiting) = ungranted_head(self.volume, cluster, cx) {
             let (_, event) = self.request_of(op(), cluster, cx);
-            cluster.send_before_grant(waiting, event);
+            send_before_grant(waiting, event, cluster);
         } else if let Some(head) = self.heads(cx).pop()
             && !cluster.checks.fills.is_missing_at(head, block..block + 1)
             && cx.rng.percent(5)
@@ -204,7 +204,7 @@ impl Attempt {
     }
 
     fn request_of(&self, op: ClientOp, cluster: &mut SimCluster, cx: &Context) -> (u64, HeadEvent) {
-        let op_id = cluster.expect_fill();
+        let op_id = cluster.fills.begin();
         cx.note(|| format!("attempt {} writes {:?} at {:?}", self.id, op.range(), self.work));
         (op_id, HeadEvent::Fill { op_id, attempt: self.id, op })
     }
@@ -227,7 +227,9 @@ impl Attempt {
         }
         self.has_failed = true;
         let cancel = Command::ChangeRestore { volume: self.volume, change: RestoreStep::Cancel {} };
-        own.into_iter().for_each(|_| cluster.propose_anywhere(cancel.clone(), cx));
+        if own.is_some() {
+            cluster.propose_anywhere(cancel, cx);
+        }
     }
 
     fn commit(

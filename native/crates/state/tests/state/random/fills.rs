@@ -15,7 +15,7 @@ pub fn fills(draw: &mut Draw<'_>) -> Command {
         return backup_target(draw);
     }
     let running = draw.any(sites.restores.iter().filter(|job| !job.is_done));
-    let Some(job) = running.filter(|_| draw.percent(95)) else {
+    let Some(job) = running.and_then(|job| draw.maybe(95, job)) else {
         return if draw.flag() { start_restore(draw) } else { start_restore_in_place(draw) };
     };
     let record = &draw.state.volumes()[&job.volume];
@@ -41,7 +41,7 @@ pub fn fills(draw: &mut Draw<'_>) -> Command {
         return Command::RecycleVolume { volume };
     }
     let held = draw.any(&record.attachments).map_or((peer, 0), |one| (one.peer, one.generation));
-    let transfer = fill.writer.filter(|_| draw.percent(90)).map_or(Hex([9; 8]), |writer| writer.transfer);
+    let transfer = fill.writer.and_then(|writer| draw.maybe(90, writer)).map_or(Hex([9; 8]), |writer| writer.transfer);
     let snapshot = draw.any(record.tree.sealed()).map(|one| one.id).unwrap_or_default();
     let (offset, length) = range(draw, size);
     match draw.below(24) {
