@@ -2,7 +2,7 @@
 // volumes, and the trims.
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { copyFileSync, rmSync, statfsSync, statSync, writeFileSync } from 'node:fs'
+import { copyFileSync, statfsSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pino } from 'pino'
 import { suite } from 'uvu'
@@ -118,7 +118,8 @@ async function check(): Promise<void> {
 
 /** Makes the file `filler` so large that only `percent` of the file system stay free. */
 function leaveFree(dir: string, percent: number): void {
-  rmSync(join(dir, 'filler'), { force: true })
+  // XFS frees the blocks of a deleted file in the background, and those of a truncated one at once.
+  writeFileSync(join(dir, 'filler'), '')
   execFileSync('sync', ['-f', dir])
   const { bavail, bsize } = statfsSync(dir)
   const bytes = Math.floor(bavail * (1 - percent / 100)) * bsize
