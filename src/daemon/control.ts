@@ -305,8 +305,7 @@ export class Control {
 
   #onEvent(notices: ChangeNotices, event: DataEvent): void {
     if (event.event === 'task') this.peer.tasks.update(event.data)
-    else if (event.event === 'claim.wanted')
-      void this.#services?.sites.tieBreaker.claim(event.data.generation, event.data.breaker)
+    else if (event.event === 'claim.wanted') void this.#services?.sites.tieBreaker.claim(event.data)
     else if (event.event === 'event') {
       const { clock, log, gossip } = this.#init
       log.info(event.data, event.data.message)

@@ -356,6 +356,8 @@ export type DataEvent =
         generation: number
         /** The tie-breaker's storage, which holds that record. */
         breaker: TieBreakerRecord
+        /** The index of the last entry in this peer's log, which it may not have applied yet. */
+        log_end: number
       }
     }
   | { event: 'task'; data: TaskProgress }

@@ -20,6 +20,13 @@ const raceWriters = 4
 const rehearsalsPerLeftover = 60
 const marker = 'This folder decides which server of a Shoal cluster continues. Do not change it.\n'
 
+/** An index in the consensus log of a voter. */
+export interface LogPosition {
+  peer: number
+  incarnation: number
+  index: number
+}
+
 /** The error for a tie-breaker that may let two writers create the same object. */
 export class NotExclusive extends ShoalError {
   constructor(why: string) {
@@ -127,6 +134,21 @@ export class TieBreakRecords {
     await this.#requireMarker()
     const numbers = await Promise.all([this.#generationIn('opened'), this.#generationIn('newest')])
     return Math.max(...numbers) > index
+  }
+
+  /** Records how far the log of a voter that runs alone has come (rule T11). */
+  async recordProgress({ peer, incarnation, index }: LogPosition): Promise<void> {
+    await this.#requireMarker()
+    await this.#put('alone', `${JSON.stringify({ peer, incarnation, index })}\n`)
+  }
+
+  /** Returns whether a voter has run alone beyond `end`. If its log ends there, it was restored (rule T11). */
+  async hasProgressAfter(end: LogPosition): Promise<boolean> {
+    const text = (await this.#read('alone')) ?? ''
+    const fields = /^\{"peer":(\d+),"incarnation":(\d+),"index":(\d+)[,}]/.exec(text)
+    if (!fields) return false
+    const [peer, incarnation, index] = fields.slice(1).map(Number)
+    return peer === end.peer && incarnation === end.incarnation && index! > end.index
   }
 
   /**

@@ -4,6 +4,7 @@ import { ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Loops } from '../../common/loop.ts'
 import type { PeerPaths } from '../../common/paths.ts'
 import { systemRandom } from '../../common/random.ts'
+import type { DataEvent } from '../../data/protocol.ts'
 import { type ClusterState, peerName, type TieBreakerRecord } from '../../data/state.ts'
 import {
   type ClaimOutcome,
@@ -25,6 +26,7 @@ import { NotExclusive, TieBreakRecords } from './records.ts'
 
 const checkIntervalMs = 60_000
 const recheckMs = 2_000
+const progressGapMs = 500
 /**
  * How long a failure must last before it is reported. A new voter, for example, receives the key
  * for the credentials late.
@@ -35,6 +37,9 @@ const reportAfterMs = 10_000
  * succeed.
  */
 const answerTimeoutMs = 10_000
+
+/** The data of the event `claim.wanted`. */
+type WantedClaim = Extract<DataEvent, { event: 'claim.wanted' }>['data']
 
 /** The tie-breaker service. The constructor performs no I/O. */
 export class TieBreaker {
@@ -51,6 +56,7 @@ export class TieBreaker {
   #checking: Promise<number | null> | undefined
   #lastCheck = { subject: '', error: null as string | null, dueMs: 0 }
   #failingSinceMs: number | undefined
+  #recordedProgress = ''
 
   /**
    * Creates this peer's client of the tie-breaker. `answersFile` is the path of this peer's
@@ -126,14 +132,15 @@ export class TieBreaker {
   }
 
   /** Handles the event `claim.wanted`, which the data process repeats until it has an answer. */
-  async claim(generation: number, breaker: TieBreakerRecord): Promise<void> {
+  async claim(wanted: WantedClaim): Promise<void> {
+    const { generation, breaker } = wanted
     const { cluster, clock, selfId } = this.#context
     const self = selfId()
     if (breaker.type !== 'storage' || self === null) return
     const attempt = this.#claims.begin(breaker.place.type, clock.monotonicMs())
     if (!attempt) return
     const run = async () => {
-      const winner = await this.#winnerOf(breaker, generation, self)
+      const winner = await this.#winnerOf(breaker, wanted, self)
       await cluster.data.request('cluster.claimed', { generation, breaker, winner })
       attempt.report({ generation, winner })
     }
@@ -146,11 +153,12 @@ export class TieBreaker {
    * Returns the peer that has won the tie-break of `generation`. A peer that was given up in a recovery
    * never wins (rule T12).
    */
-  async #winnerOf(storage: Storage, generation: number, self: number): Promise<number> {
+  async #winnerOf(storage: Storage, wanted: WantedClaim, self: number): Promise<number> {
+    const { generation, log_end } = wanted
     const state = await this.#context.cluster.state()
     const holds = isHolder(state, self) && state.tie_break!.generation.number === generation
     const winner = await (holds
-      ? this.#confirmHolder(state, storage, self)
+      ? this.#confirmHolder(state, storage, self, log_end)
       : this.#contest(state, storage, generation, self))
     if (winner !== self) return winner
     const recovery = await (await this.#open(storage)).lastRecovery()
@@ -182,8 +190,16 @@ export class TieBreaker {
    * Answers a peer that has started as the holder of a closed generation. It wins unless the storage knows
    * of a time after the end of its log, and another peer is then named as the winner (rule T11).
    */
-  async #confirmHolder(state: ClusterState, storage: Storage, self: number): Promise<number> {
-    const isOutdated = await (await this.#open(storage)).hasGenerationAfter(state.index)
+  async #confirmHolder(
+    state: ClusterState,
+    storage: Storage,
+    self: number,
+    logEnd: number,
+  ): Promise<number> {
+    const records = await this.#open(storage)
+    const end = { peer: self, incarnation: state.incarnation, index: logEnd }
+    const isOutdated =
+      (await records.hasGenerationAfter(state.index)) || (await records.hasProgressAfter(end))
     return isOutdated ? otherMembers(state, self)[0]!.id : self
   }
 
@@ -206,6 +222,37 @@ export class TieBreaker {
       gapMs: 250,
       followsChanges: true,
     })
+    loops.create({
+      task: 'record the progress of the only voter',
+      pass: () => this.#recordProgress(),
+      retryMs: recheckMs,
+      gapMs: progressGapMs,
+      followsChanges: true,
+    })
+  }
+
+  /**
+   * Tells the storage how far this peer has come while it runs alone, so that an older image of it is not
+   * confirmed (rule T11). No commit waits for that. Returns the delay of the next pass in ms.
+   */
+  async #recordProgress(): Promise<number> {
+    const { cluster, selfId } = this.#context
+    const peer = selfId()
+    if (peer === null) return Infinity
+    const state = await cluster.state()
+    const storage = storageOf(state)
+    if (!storage || !isHolder(state, peer) || !state.reachable) return Infinity
+    const { incarnation, index } = state
+    const progress = `${storage.id} ${incarnation} ${index}`
+    if (progress === this.#recordedProgress) return Infinity
+    try {
+      await (await this.#open(storage)).recordProgress({ peer, incarnation, index })
+    } catch {
+      // The check of the tie-breaker reports a storage that fails.
+      return reportAfterMs
+    }
+    this.#recordedProgress = progress
+    return Infinity
   }
 
   async #open(storage: Storage): Promise<TieBreakRecords> {

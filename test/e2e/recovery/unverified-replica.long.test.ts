@@ -1,6 +1,6 @@
 // A peer that no other replica can confirm serves nothing, because it may have been restored from a
 // snapshot of its machine (docs/internals/protocol.md, rules 57 to 59).
-import { readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { globSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -230,6 +230,47 @@ async function restoreLoneServer(): Promise<void> {
   await demo.waitHealthy()
   await moveHead(demo, 'p1')
   await read(0xcc)
+}
+
+scenario('a server is restored before the other has voted again', restoreBeforeSecondVote, 2)
+
+async function restoreBeforeSecondVote(): Promise<void> {
+  await demo.json('p1', 'cluster', 'tie-breaker', `file://${demo.dir}`)
+  await demo.waitHealthy()
+  await demo.act('stop', 'p2')
+  await write(0xbb)
+  const [{ dir }, image] = [demo.peer('p1'), join(demo.dir, 'image')]
+  await demo.act('stop', 'p1')
+  await tool('cp', '-a', dir, image)
+  await demo.act('start', 'p1')
+  await readOnceServed(0xbb)
+  await write(0xcc)
+  await killAfterProgress()
+  rmSync(dir, { recursive: true })
+  renameSync(image, dir)
+  await demo.act('start', 'p1')
+  await adviceFor('tie_break_lost')
+  assert.not.match(await readOutput('read 0 4k'), 'exit 0')
+  // The other server has nothing newer, so the image is the best that is left.
+  await demo.act('start', 'p2')
+  await demo.waitHealthy()
+  await read(0xbb)
+  // Neither the record of the lost time nor a crash keeps the only voter from continuing.
+  await demo.act('stop', 'p2')
+  await write(0xdd)
+  await killAfterProgress()
+  await demo.act('start', 'p1')
+  await readOnceServed(0xdd)
+}
+
+/** Kills p1 once the tie-breaker has the last index that it has applied. */
+async function killAfterProgress(): Promise<void> {
+  await until('the record of the progress', async () => {
+    const [file] = globSync(join(demo.dir, 'tie-breaker-*/alone'))
+    const { index } = await askData<ClusterState>(demo.peer('p1').dir, 'state.get')
+    return file !== undefined && JSON.parse(readFileSync(file, 'utf8')).index === index
+  })
+  await demo.killAtOnce('p1')
 }
 
 scenario('a disk in service that is rolled back by seconds returns no old data', rollBackDisk, 1)

@@ -21,7 +21,7 @@ import { claimFindings } from '../../../src/services/tie-breaker/claim-findings.
 import { recordDivergence } from '../../../src/services/tie-breaker/divergence.ts'
 import { TieBreakRecords } from '../../../src/services/tie-breaker/records.ts'
 import { TieBreaker } from '../../../src/services/tie-breaker/tie-breaker.ts'
-import { storageOf } from '../../../src/state/documents/tie-break.ts'
+import { type Storage, storageOf } from '../../../src/state/documents/tie-break.ts'
 import { startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { until } from '../../helpers/until.ts'
@@ -31,6 +31,11 @@ const root = mkdtempSync(join(tmpdir(), 'shoal-tie-breaker-'))
 test.after(() => rmSync(root, { recursive: true }))
 
 const newDirectory = () => mkdtempSync(join(root, 'share-'))
+const wanted = (generation: number, breaker: Storage, log_end = 2 ** 40) => ({
+  generation,
+  breaker,
+  log_end,
+})
 const messageOf = (work: Promise<unknown>) => work.then(String, (error: Error) => error.message)
 
 test('each generation has one winner, for any peer and any repetition', async () => {
@@ -171,10 +176,10 @@ test('after a restore of the storage, a loser stays one and a check repairs the 
   const { cluster, start, storage, records, folder, close } = await withStorage()
   try {
     await records.claim(1_001, 2)
-    for (const generation of [1_000, 1_001]) await start().claim(generation, storage)
+    for (const generation of [1_000, 1_001]) await start().claim(wanted(generation, storage))
     for (const generation of [1_000, 1_001]) rmSync(join(folder, `generation-${generation}`))
     const restarted = start()
-    await restarted.claim(1_001, storage)
+    await restarted.claim(wanted(1_001, storage))
     assert.is(await records.winner(1_001), null, 'the loser has not claimed again')
     restarted.loops.wake()
     await until('two events', async () => {
@@ -193,7 +198,7 @@ test('a peer that was given up in a recovery wins no claim, even if it ran alone
     const generation = { number: 7, is_open: holder === null, holder }
     await mutate(state => Object.assign(state.tie_break!, { generation }))
     const service = start()
-    await service.claim(7, storage)
+    await service.claim(wanted(7, storage))
     return service.lastClaim
   }
   try {
@@ -207,6 +212,34 @@ test('a peer that was given up in a recovery wins no claim, even if it ran alone
   }
 })
 
+test('a voter that runs alone records its progress, and an older image of it is not confirmed', async () => {
+  const { cluster, mutate, start, storage, records, close } = await withStorage()
+  const winnerAt = async (logEnd: number) => {
+    const service = start()
+    service.loops.stop()
+    await service.claim(wanted(7, storage, logEnd))
+    return (service.lastClaim as { winner: number }).winner
+  }
+  try {
+    const service = start()
+    const generation = { number: 7, is_open: false, holder: 1 }
+    await mutate(state => Object.assign(state, { tie_break: { breaker: storage, generation } }))
+    const { index, incarnation } = await cluster.state(0)
+    const image = { peer: 1, incarnation, index: index - 1 }
+    service.loops.wake()
+    await until('the record', () => records.hasProgressAfter(image))
+    service.loops.stop()
+    assert.equal([await winnerAt(index - 1), await winnerAt(2 ** 40)], [2, 1])
+
+    await records.recordProgress({ ...image, index })
+    assert.not.ok(await records.hasProgressAfter({ ...image, index }))
+    assert.not.ok(await records.hasProgressAfter({ ...image, peer: 2 }))
+    assert.not.ok(await records.hasProgressAfter({ ...image, incarnation: incarnation + 1 }))
+  } finally {
+    await close()
+  }
+})
+
 test('a recovered peer records its incarnation, and still wins', async () => {
   const { mutate, start, storage, records, close } = await withStorage()
   try {
@@ -215,7 +248,7 @@ test('a recovered peer records its incarnation, and still wins', async () => {
     service.loops.wake()
     await until('the record', async () => (await records.lastRecovery()) !== null)
     assert.equal(await records.lastRecovery(), { peer: 1, incarnation: 2 })
-    await service.claim(1_000, storage)
+    await service.claim(wanted(1_000, storage))
     assert.equal(service.lastClaim, { generation: 1_000, winner: 1 })
   } finally {
     await close()
@@ -231,7 +264,7 @@ test('a storage that stops being exclusive is reported, and is not used again', 
     await until('the report', async () => tieBreakerView(await cluster.state()).state === 'failed')
     DirectoryBucket.prototype.create = create
     const restarted = start()
-    await restarted.claim(1_000, storage)
+    await restarted.claim(wanted(1_000, storage))
     assert.match(JSON.stringify(restarted.lastClaim), 'two simultaneous writers have both won')
     assert.is(await records.winner(1_000), null)
   } finally {

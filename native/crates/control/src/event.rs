@@ -36,6 +36,8 @@ pub enum Event {
         generation: u64,
         /// The tie-breaker's storage, which holds that record.
         breaker: TieBreaker,
+        /// The index of the last entry in this peer's log, which it may not have applied yet.
+        log_end: u64,
     },
     /// A long operation made progress.
     #[serde(rename = "task")]

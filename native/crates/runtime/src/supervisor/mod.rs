@@ -444,9 +444,10 @@ impl Supervisor {
             MetaNotice::KeyWanted { from } => self.membership.share_authority_key(from),
             MetaNotice::Key { seed } => self.membership.receive_authority_key(&seed),
             MetaNotice::ClaimWanted(claim) => {
-                let generation = claim.generation;
-                let breaker = claim.breaker;
-                self.context.broadcast(&shoal_control::Event::ClaimWanted { generation, breaker });
+                let (generation, breaker) = (claim.generation, claim.breaker);
+                let log_end = self.context.meta.shared().log_end();
+                let event = shoal_control::Event::ClaimWanted { generation, breaker, log_end };
+                self.context.broadcast(&event);
             }
             MetaNotice::Yielded => self.heads.fence_all(&mut self.devices),
             MetaNotice::Removed => self.on_removed(),

@@ -167,6 +167,15 @@ impl MetaShared {
         self.with(|service| service.lost_log()).unwrap_or(false)
     }
 
+    /// Returns the index of the last durable entry in this peer's consensus log, or 0 if it has none.
+    pub fn log_end(&self) -> u64 {
+        let end = |service: &Service| {
+            let node = service.node()?;
+            Some(node.state()?.index() + node.unapplied().len() as u64)
+        };
+        self.with(end).flatten().unwrap_or(0)
+    }
+
     /// Returns whether this peer is the sole voter and its log is older than the state `saved` on a
     /// disk. `before` means that the disk already held that state when this process started.
     pub fn is_log_older_than(&self, saved: MapOrder, before: bool) -> bool {
