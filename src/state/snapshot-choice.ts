@@ -113,6 +113,11 @@ export interface BrokenGroup {
   lost: number
 }
 
+/** Returns whether a snapshot records the size of its group, without which a lost member goes unnoticed. */
+export function hasGroupSize({ snapshot }: OwnedSnapshot): boolean {
+  return Number(snapshot.labels[groupSizeLabel]) > 0
+}
+
 /** Returns those groups of `snapshots` that are known to have lost members. */
 export function brokenGroups(
   state: ClusterState,

@@ -183,7 +183,7 @@ export const snapshotRoutes = {
         }),
         at_ms: SnapshotTime,
         whole_groups: Type.Optional(
-          Type.Boolean({ description: 'refuse a snapshot whose group has lost a member' }),
+          Type.Boolean({ description: 'refuse a snapshot whose group may be incomplete' }),
         ),
         ...rollbackFields,
       }),

@@ -211,6 +211,12 @@ test('a group that has lost a member is not rolled back as a group', () =>
       const body = { snapshots, whole_groups: true }
       assert.match(await refusal('snapshot.rollback_group', { body }), '1 of its 2 snapshots')
     }
+    // With this many labels, there is no room for that of the group's size.
+    const labels = Object.fromEntries(Array.from({ length: 32 }, (_, key) => [`k${key}`, '']))
+    await run('snapshot.create', { body: { snapshots: ['db@full', 'wal@full'], labels } })
+    await run('snapshot.delete', { body: { snapshots: ['wal@full'] } })
+    const unlabelled = { snapshots: ['db@full'], whole_groups: true }
+    assert.match(await refusal('snapshot.rollback_group', { body: unlabelled }), 'not record')
     assert.is(content('db'), changed)
     const body = { snapshots: ['db@whole', 'wal@whole'], whole_groups: true }
     assert.is((await run('snapshot.rollback_group', { body })).lost_members, 0)

@@ -11,7 +11,12 @@ import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
 import { findSnapshot, fullName, type OwnedSnapshot } from '../../../state/lookups.ts'
-import { brokenGroups, findSnapshotsAt, otherMembers } from '../../../state/snapshot-choice.ts'
+import {
+  brokenGroups,
+  findSnapshotsAt,
+  hasGroupSize,
+  otherMembers,
+} from '../../../state/snapshot-choice.ts'
 import type { RollbackSchema } from '../schemas.ts'
 import { refuseRepeated } from './guards.ts'
 import type { SnapshotView } from './snapshot-view.ts'
@@ -26,7 +31,7 @@ export interface Rollback {
   snapshots: readonly string[]
   /** Selects the newest snapshot of each volume that was taken until this time. */
   at_ms?: number | undefined
-  /** Whether a snapshot is refused if its group has lost a member. */
+  /** Whether a snapshot is refused unless its group is known to be complete. */
   whole_groups?: boolean | undefined
   /** Whether the present content is first kept as a snapshot. */
   undo: boolean
@@ -51,7 +56,7 @@ export class Rollbacks {
   /**
    * Returns volumes to the content of their snapshots, all or none. Later snapshots are kept.
    * @throws ShoalError `busy` if a volume is attached or exported; `refused` without `undo` if one is
-   *   protected, and with `whole_groups` if a group has lost a member; the errors of `Snapshots.create`.
+   *   protected, and with `whole_groups` if a group may be incomplete; the errors of `Snapshots.create`.
    */
   async run(
     request: Rollback,
@@ -134,6 +139,13 @@ function checkRollback(state: ClusterState, names: readonly string[], request: R
 }
 
 function refuseBrokenGroups(state: ClusterState, targets: readonly OwnedSnapshot[]): void {
+  const unknown = targets.find(one => !hasGroupSize(one))
+  if (unknown) {
+    throw new ShoalError('refused', `${fullName(unknown)} does not record a group`, {
+      why: 'it was taken alone, received from another cluster, or taken by release 3.0, so a missing member would go unnoticed',
+      next: 'omit --group, and name each snapshot that belongs to it',
+    })
+  }
   const [broken] = brokenGroups(state, targets)
   if (!broken) return
   const { member, size, lost } = broken
