@@ -22,6 +22,12 @@ export interface MountedUsage {
   usage: Usage
 }
 
+/**
+ * A volume that grows by itself keeps this much free. The page cache accepts it in the second between two
+ * checks, however slow the disks are.
+ */
+export const freeBytesMin = 2 ** 30
+
 /** Returns the percentages of a usage. They are rounded up, as in df(1). */
 export function fillOf({ usedBytes, freeBytes, usedInodes, freeInodes }: Usage): Fill {
   const percent = (used: number, free: number) => Math.ceil((100 * used) / Math.max(1, used + free))

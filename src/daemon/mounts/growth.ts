@@ -2,7 +2,7 @@
 // `grow_to` and is filling up. `MountWatch` calls it after each measurement.
 import type { Clock } from '../../common/clock.ts'
 import { isOutage, ShoalError, toShoalError } from '../../common/errors.ts'
-import { fillOf, type Usage } from '../../common/fill.ts'
+import { fillOf, freeBytesMin, type Usage } from '../../common/fill.ts'
 import type { Log } from '../../common/log.ts'
 import { formatSize } from '../../common/units.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -40,8 +40,6 @@ const mebibyte = 2 ** 20
 const sizeBytesMax = 2 ** 46
 /** A volume grows before its file system reaches the threshold of the warning. */
 const growthPercent = 80
-/** The page cache accepts this much in the second between two checks, however slow the disks are. */
-const freeBytesMin = 2 ** 30
 /** A volume also grows if the present rate of writes would fill it within this time. */
 const horizonSeconds = 10
 const stepFraction = 0.25

@@ -26,6 +26,7 @@ import { foreignMountsOf, processesUsing } from '../../filesystems/mount-users.t
 import { hasOverlay, mountOverlay, releaseOverlay } from '../../filesystems/replay-overlay.ts'
 import { hasStopped, stoppedText } from '../../filesystems/stopped.ts'
 import type { MountRequest, MountView, VolumeMounter } from '../../filesystems/volume-mounter.ts'
+import { awaitFirstGrowth } from './first-growth.ts'
 import { FormatMarker } from './format-marker.ts'
 import { clearPendingDetach, readPendingDetach, setPendingDetach } from './pending-detach.ts'
 
@@ -62,7 +63,10 @@ export class Mounter implements VolumeMounter {
    */
   async mount(wanted: MountRequest): Promise<MountView> {
     const request = readOnlyIfSnapshot(wanted)
-    return withLock(checkMountable(request.volume), () => this.#mount(request))
+    const view = await withLock(checkMountable(request.volume), () => this.#mount(request))
+    // The growth needs the lock too.
+    await awaitFirstGrowth(this.#api, view.volume, view.dir)
+    return view
   }
 
   /**

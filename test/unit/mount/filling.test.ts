@@ -20,6 +20,7 @@ import type { FreeSpace } from '../../../src/services/volume/space/limits.ts'
 import { createVolume } from '../../helpers/cluster/api.ts'
 import { LoopVolumes, needLoopDevices } from '../../helpers/fixtures/loop-volumes.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
+import { sleep } from '../../helpers/sleep.ts'
 
 needLoopDevices()
 const [mib, gib] = [2 ** 20, 2 ** 30]
@@ -101,8 +102,12 @@ test.before.each(async () => {
 test.after.each(() => volumes.close())
 
 async function mount(volume: string, size: number, mkfs: 'ext4' | 'xfs'): Promise<string> {
+  await createVolume(volumes.fixture.api, volume, size)
+  return mountExisting(volume, mkfs)
+}
+
+async function mountExisting(volume: string, mkfs: 'ext4' | 'xfs'): Promise<string> {
   const { api, dir } = volumes.fixture
-  await createVolume(api, volume, size)
   const request = { volume, dir: join(dir, volume), mkfs, options: [], takeover: false }
   return (await new Mounter(api, () => undefined).mount(request)).dir
 }
@@ -200,6 +205,17 @@ test('a volume grows while its pool and its project have room, and up to its lim
   await api.call('project.set', { params: { name: 'shop' }, body: { size_max: null } })
   assert.is(await sizeAfterFilling(), 11 * gib)
   assert.match(findings(), 'because it has reached its limit of 11GiB')
+})
+
+test('the mount of a small volume that may grow returns only once it has room', async () => {
+  await createVolume(volumes.fixture.api, 'db', 300 * mib)
+  await growTo('db', 4 * gib)
+  let freeBytes: number | undefined
+  const mounting = mountExisting('db', 'xfs')
+    .then(dir => (freeBytes = statfsSync(dir).bavail * 4096))
+    .finally(() => (freeBytes ??= 0))
+  while (freeBytes === undefined) await sleep(20).then(check)
+  assert.ok((await mounting) > gib)
 })
 
 test('growth on a restricted client is refused, and reported if it was set before', async () => {
