@@ -1,5 +1,5 @@
 // Grows attached ublk and nbd devices (scripts/shoal-grow.sh). The default kernel cannot grow a ublk
-// device; set SHOAL_VM_KERNEL to Linux 6.16 or newer to cover that too.
+// device; debian-kernels.long.test.ts covers the kernels that can.
 import { suite } from 'uvu'
 import { makeCluster } from './cluster.ts'
 import { peerClient, requireGuest, runInGuest } from './guest.ts'
