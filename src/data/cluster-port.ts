@@ -414,7 +414,7 @@ function hintOf(rejection: Rejection): string | undefined {
 
 function reservedHint({ what, name, by, by_name }: Rejection & { code: 'reserved' }): string {
   if (by === 'restore')
-    return `wait for the restore (shoal backup status); complete one on demand with: shoal backup restore ${name.split('@')[0]} --resume; or abandon it: shoal backup cancel ${name.split('@')[0]}`
+    return `wait for the restore (shoal backup status); complete one on demand with: shoal backup restore ${name.split('@')[0]} --resume; or, if no client has used the volume, abandon it: shoal backup cancel ${name.split('@')[0]}`
   if (by === 'mirror' && what === 'volume')
     return `use a clone of one of its snapshots, or see what the mirror allows: shoal mirror list ${by_name}`
   if (by === 'mirror') return 'it is the base of the next transfer, and is released after that one'

@@ -207,12 +207,22 @@ export default class BackupRestore extends ShoalCommand {
     flags: { wait: boolean; json: boolean },
   ): Promise<void> {
     const job = (await api.call('backup.status')).restores.find(one => one.volume === name)
-    if (!job)
-      throw new ShoalError('not_found', `no volume ${name} is being restored`, {
-        next: 'name one of those in: shoal backup status',
-      })
+    if (!job) return this.#keepComplete(api, name, flags.json)
     const selector = parseBackupName(backup === name ? job.backup : backup)
     return this.#restoreOne(api, { ...selector, name, ...options, resume: true }, flags)
+  }
+
+  /** Clients complete a restore on demand if they read all of it. Only its expiry is then left to end. */
+  async #keepComplete(api: ApiClient, name: string, json: boolean): Promise<void> {
+    const params = { name }
+    const { state, expires_at } = await api.call('volume.show', { params })
+    if (state === 'incomplete')
+      throw new ShoalError('not_found', `${name} is incomplete, but is not being restored`, {
+        next: `see what it lacks: shoal volume show ${name}`,
+      })
+    if (expires_at) await api.call('volume.set', { params, body: { keep_ms: null } })
+    const expiry = expires_at ? ', and no longer expires' : ''
+    this.print(json, { volume: name }, () => `${name} has nothing left to restore${expiry}`)
   }
 
   async #rebuild(

@@ -1,5 +1,6 @@
 // The checks of the steps that remove a project (removal-task.ts). Each refuses what its step may not
 // end, and all of them run before anything is deleted.
+
 import { ShoalError } from '../../../common/errors.ts'
 import { type ClusterState, peerName, snapshotsOf } from '../../../data/state.ts'
 import { backupExports } from '../../../state/documents/backup-exports.ts'
@@ -8,6 +9,7 @@ import { tasksWritingInto } from '../../../state/documents/tasks.ts'
 import { isWorkload, serviceCommand, serviceTitle } from '../../../state/exports/services.ts'
 import { isShare } from '../../../state/exports/workloads.ts'
 import { isLocked } from '../../../state/locks.ts'
+import { endRestoreAdvice } from '../../../state/restore-advice.ts'
 import { formerNamesOf } from '../../../state/schedules/obligations.ts'
 import { volumeById } from '../../../state/sites.ts'
 import { contentsOf, hasGrant, servicesOf } from './contents.ts'
@@ -79,7 +81,7 @@ export function checkBackups(state: ClusterState, project: Project): void {
   for (const { source, volume, is_done } of state.sites.restores) {
     const { name } = volumeById(state, volume)
     if (is_done || !isOwn(source.volume) || name.startsWith(project.prefix)) continue
-    const next = `wait for it, or abandon it: shoal backup cancel ${name}`
+    const next = endRestoreAdvice(state, volume)
     throw obstacle('busy', `a backup of ${source.volume} is being restored`, next)
   }
 }

@@ -10,6 +10,7 @@ import type { Decision } from '../../../data/transaction.ts'
 import { backupsOfVolume, jobRecord, queueOfJob } from '../../../state/backup-queue.ts'
 import { plaintextError } from '../../../state/keys.ts'
 import { findIntactVolume, findVolume, recycledNamed } from '../../../state/lookups.ts'
+import { endRestoreAdvice } from '../../../state/restore-advice.ts'
 import {
   ownSchedules,
   removalWrites,
@@ -238,9 +239,12 @@ export class Backups {
 
 function refuseReserved(state: ClusterState, volumes: readonly VolumeRecord[]): void {
   const reserved = reservedVolumes(state)
-  const name = volumes.find(one => reserved.has(one.id))?.name
-  if (name === undefined) return
-  throw new ShoalError('busy', `${name} is being restored, or is the secondary of a mirror`, {
+  const volume = volumes.find(one => reserved.has(one.id))
+  if (!volume) return
+  const { id, name } = volume
+  if (state.sites.restores.some(one => one.volume === id && !one.is_done))
+    throw new ShoalError('busy', `${name} is being restored`, { next: endRestoreAdvice(state, id) })
+  throw new ShoalError('busy', `${name} is the secondary of a mirror`, {
     next: 'back up the primary, or a clone of one of its snapshots',
   })
 }

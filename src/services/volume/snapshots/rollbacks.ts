@@ -11,6 +11,7 @@ import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
 import { findSnapshot, fullName, type OwnedSnapshot } from '../../../state/lookups.ts'
+import { endRestoreAdvice } from '../../../state/restore-advice.ts'
 import {
   brokenGroups,
   findSnapshotsAt,
@@ -130,6 +131,12 @@ function checkRollback(state: ClusterState, names: readonly string[], request: R
   if (request.whole_groups) refuseBrokenGroups(state, targets)
   for (const { volume } of targets) {
     refuseIfAttached(state, volume)
+    if (request.undo && volume.fill) {
+      throw new ShoalError('busy', `${volume.name} is being restored`, {
+        why: 'its present content is incomplete, and so cannot be kept as a snapshot',
+        next: `to discard that content and end the restore, add --no-undo; or ${endRestoreAdvice(state, volume.id)}`,
+      })
+    }
     if (request.undo || !volume.protected) continue
     throw new ShoalError('refused', `${volume.name} is protected, and its data would be lost`, {
       next: `keep its present content as a snapshot: shoal snapshot rollback ${names.join(' ')}`,

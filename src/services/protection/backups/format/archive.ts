@@ -181,6 +181,16 @@ export class Archive {
     return this.#chain(end, rereadFrom, { depth: 0, sizeMin: 0 })
   }
 
+  /**
+   * Lists the objects for the restore of `end` into a volume of `size` bytes. Without the last manifest, the
+   * chain has that size, so that all that is gone counts as a gap and not as a hole.
+   */
+  async chainInto(end: BackupId, size: number): Promise<Chain> {
+    const chain = await this.chain(end)
+    if (chain.links.at(-1)!.manifest || chain.size >= size) return chain
+    return this.#chain(end, 0, { depth: 0, sizeMin: size })
+  }
+
   /** `sizeMin` is the size of a chain whose manifests are all lost. `depth` is as for `#survey`. */
   async #chain(
     end: BackupId,

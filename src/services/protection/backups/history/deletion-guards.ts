@@ -1,8 +1,10 @@
 // The reasons for which the operator cannot delete a backup: a lock, a pin, an export, or a job that uses it.
+
 import { hash } from 'node:crypto'
 import { ShoalError } from '../../../../common/errors.ts'
 import type { ClusterState } from '../../../../data/state.ts'
 import { exportsFrom } from '../../../../state/documents/backup-exports.ts'
+import { endRestoreAdvice } from '../../../../state/restore-advice.ts'
 import { volumeById } from '../../../../state/sites.ts'
 import type { Archive } from '../format/archive.ts'
 import type { Entry } from '../format/catalog.ts'
@@ -72,7 +74,9 @@ export function refuseInUse(state: ClusterState, { target, volume }: BackupSelec
     'busy',
     `a backup of ${volume} is being ${writer ? 'written' : 'restored'}`,
     {
-      next: `wait for it, or abandon it: shoal backup cancel ${volumeById(state, user.volume).name}`,
+      next: writer
+        ? `wait for it, or abandon it: shoal backup cancel ${volume}`
+        : endRestoreAdvice(state, user.volume),
     },
   )
 }

@@ -157,7 +157,8 @@ export class Filler {
     if (in_place) await takeSnapshot(cluster, planned, in_place.saved, { step: 'save' }, signal)
     const archive = await this.#targets.open(source.target)
     if (fillOf(await cluster.state(), planned)?.missing.length !== 0) {
-      const chain = await archive.chain(source)
+      const { size_bytes } = volumeById(await cluster.state(), planned.volume)
+      const chain = await archive.chainInto(source, size_bytes)
       await new DamageLog(cluster, archive).addGaps(source, chain)
       const parts = new PartCache(({ link, part }) =>
         archive.parts.load(link.identity!, part!, signal),

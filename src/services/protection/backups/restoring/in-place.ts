@@ -16,6 +16,7 @@ import { refuseIfAttached } from '../../../../state/exports/held-elsewhere.ts'
 import { refuseIfReceiving } from '../../../../state/exports/transfer-exports.ts'
 import { plaintextError } from '../../../../state/keys.ts'
 import { findVolume } from '../../../../state/lookups.ts'
+import { endRestoreAdvice } from '../../../../state/restore-advice.ts'
 import { newIdentity } from '../../../volume/snapshots/cut.ts'
 import { refuseIfConverting } from '../../../volume/snapshots/guards.ts'
 
@@ -72,7 +73,9 @@ function refuseInUse(state: ClusterState, volume: VolumeRecord): void {
     const message = earlier.is_done
       ? `the last restore of ${name} was incomplete`
       : `${name} is being restored`
-    throw new ShoalError('busy', message, { next: `end that first: shoal backup cancel ${name}` })
+    const dismissal = `end that first: shoal backup cancel ${name}`
+    const next = earlier.is_done ? dismissal : endRestoreAdvice(state, id)
+    throw new ShoalError('busy', message, { next })
   }
   refuseIfReceiving(state, volume)
   refuseIfAttached(state, volume)

@@ -171,7 +171,8 @@ export class Restorer {
     const { volume, source, in_place } = planned
     const { cluster, sessions, socketPath } = this.#context
     const archive = await this.#targets.open(source.target)
-    const chain = await archive.chain(source)
+    const { size_bytes } = volumeById(await cluster.state(), volume)
+    const chain = await archive.chainInto(source, size_bytes)
     await new DamageLog(cluster, archive).addGaps(source, chain)
     if (in_place)
       await takeSnapshot(cluster, planned, in_place.saved, { step: 'save' }, attempt.signal)

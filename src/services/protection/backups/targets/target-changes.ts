@@ -2,11 +2,13 @@
 // commit that stores the target, so that no crash can leave them out.
 
 import { formatInterval } from '../../../../common/duration.ts'
+import { ShoalError } from '../../../../common/errors.ts'
 import type { Command } from '../../../../data/command.ts'
 import { type BackupTargetRecord, type ClusterState, isActive } from '../../../../data/state.ts'
 import type { Write } from '../../../../data/transaction.ts'
 import { exportsFrom } from '../../../../state/documents/backup-exports.ts'
 import { reusedNames } from '../../../../state/documents/backup-records.ts'
+import { endRestoreAdvice } from '../../../../state/restore-advice.ts'
 import { backupSchedulesIn, scheduleProgress } from '../../../../state/schedules/records.ts'
 import { endpointOf, urlOf, volumeById } from '../../../../state/sites.ts'
 import type { Archive } from '../format/archive.ts'
@@ -17,7 +19,7 @@ import { reusedAfterMove } from '../history/reused-names.ts'
 
 /**
  * Reads the place `archive` that `target` is about to get, and returns the function that gives the writes
- * for its commit. That function throws `busy` if the place lacks a backup which is exported.
+ * for its commit. That function throws `busy` if the place lacks a backup which is in use.
  */
 export async function planConsequences(
   state: ClusterState,
@@ -29,11 +31,13 @@ export async function planConsequences(
   const hasSameUrl = (old?: BackupTargetRecord) => old && urlOf(old.place) === urlOf(place)
   const hasMoved = (old?: BackupTargetRecord) =>
     old && !(hasSameUrl(old) && endpointOf(old.place) === endpointOf(place))
-  const found = hasMoved(find(state)) ? await archive.manifests.names('manifests/') : []
+  const showsOthers = (old?: BackupTargetRecord) =>
+    hasMoved(old) || (old && (old.as_of_ms ?? null) !== target.as_of_ms)
+  const found = showsOthers(find(state)) ? await archive.manifests.names('manifests/') : []
   const reused = hasMoved(find(state)) ? await reusedAfterMove(state, archive) : new Map()
   return now => {
     const old = find(now)
-    if (hasMoved(old)) refuseLeavingExports(now, name, found)
+    if (showsOthers(old)) refuseLeavingUsed(now, name, found)
     const isStillReused = ({ key }: { key: string }) => reused.has(reusedNames.nameIn(key))
     // The findings on record are about another place.
     const forgotten =
@@ -46,16 +50,21 @@ export async function planConsequences(
   }
 }
 
-/** @throws ShoalError `busy` unless the new place of a target has every backup that is exported from it. */
-function refuseLeavingExports(
-  state: ClusterState,
-  target: string,
-  found: readonly BackupId[],
-): void {
+/** @throws ShoalError `busy` unless the new place of a target has every backup that an export or a volume reads. */
+function refuseLeavingUsed(state: ClusterState, target: string, found: readonly BackupId[]): void {
   const names = new Set(found.map(one => fullName(target, one)))
   const exported = exportsFrom(state, target).map(one => fullName(target, one.source))
   const left = exported.find(one => !names.has(one))
   if (left) throw exportedError(left)
+  for (const { source, volume } of state.sites.restores) {
+    const backup = fullName(source.target, source)
+    const { name, fill } = volumeById(state, volume)
+    if (source.target !== target || !fill || names.has(backup)) continue
+    throw new ShoalError('busy', `${name} still depends on ${backup}`, {
+      why: 'after this change, the target would not have that backup',
+      next: endRestoreAdvice(state, volume),
+    })
+  }
 }
 
 /**
