@@ -52,6 +52,7 @@ import {
   type VolumeInState,
   volumeWithId,
 } from '../../state/lookups.ts'
+import { endRestoreAdvice } from '../../state/restore-advice.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
 import { feasibleCopies } from '../cluster/policies/default-policy.ts'
 import type { PresenceOf } from '../cluster/views.ts'
@@ -153,7 +154,7 @@ export class Volumes {
    * Returns whether no block of the volume holds data. The answer stays true only for a caller
    * that has the volume attached. A clone is never blank, because it inherits its parent's data.
    * @throws ShoalError `unavailable` unless enough in-sync members of every PG respond, and
-   *   while the policy of a volume that seems blank is changing.
+   *   while a volume that seems blank is being restored, or its policy is changing.
    */
   async isBlank(name: string): Promise<boolean> {
     const before = findVolume(await this.#cluster.state(), name)
@@ -166,6 +167,12 @@ export class Volumes {
     // A member that is out of sync may still hold blocks that have since been discarded.
     const counts = pgs.map(pg => pg.in_sync.flatMap(disk => written[disk] ?? []))
     if (counts.flat().some(bytes => bytes > 0)) return false
+    if (before.fill) {
+      throw new ShoalError('unavailable', `cannot determine whether ${name} holds data`, {
+        why: 'it is being restored',
+        next: endRestoreAdvice(state, volume.id),
+      })
+    }
     // Any block is on 1 + m of the k + m positions, so one of any k would have reported it.
     const needed = dataShards(policyById(state, volume.policy))
     const isCovered = (pg: PgRecord) => countUsable(pg, disk => disk in written) >= needed

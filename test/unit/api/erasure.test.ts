@@ -180,6 +180,17 @@ test('a volume is blank only if k shards of every PG report no data', async ({ f
   assert.equal(await isBlank({ 1: 0, 2: 0 }), { blank: true })
 })
 
+test('a volume is not blank before its restore has written anything', async ({ fixture }) => {
+  await prepare(fixture)
+  await createVolume(fixture.api, 'v', MiB, 'ec')
+  fixture.data.overrides.set('volume.usage', () => ({ written_bytes: { 1: 0, 2: 0 } }))
+  const ranges = { missing: [[0, MiB] as [number, number]], damaged: [], wanted: [] }
+  const fill = { ...ranges, writer: null, is_on_demand: true, is_used: true, incarnation: 1 }
+  await fixture.mutate(state => Object.assign(state.volumes.at(-1)!, { fill }))
+  const asked = fixture.api.call('volume.blank', { params: { name: 'v' } })
+  assert.is((await failure(asked, 'unavailable')).why, 'it is being restored')
+})
+
 test('the command asks before it reduces the redundancy of a volume', async ({ fixture }) => {
   await prepare(fixture, 'db')
   const env = { SHOAL_SERVER: `unix:${fixture.api.socketPath}` }
