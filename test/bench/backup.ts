@@ -5,14 +5,13 @@ import { statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { parseSize } from '../../src/common/units.ts'
-import { packageRoot } from '../../src/common/version.ts'
 import { createVolume } from '../helpers/cluster/api.ts'
 import { BucketSite } from '../helpers/cluster/bucket-site.ts'
 import { tool } from '../helpers/cluster/demo-cluster.ts'
 import { noise } from '../helpers/cluster/site.ts'
 import { shoalPath } from '../helpers/run-shoal.ts'
 import { median } from './against/median.ts'
-import { buildRevision, resolveCommit } from './against/revision.ts'
+import { builtProgram } from './against/revision.ts'
 import { clusterCpuSeconds } from './io/costs.ts'
 
 const [MiB, GiB] = [2 ** 20, 2 ** 30]
@@ -100,13 +99,6 @@ async function printTimes(): Promise<void> {
   }
 }
 
-function builtProgram(revision: string): string {
-  const commit = resolveCommit(revision)
-  const dir = values['build-dir'] ?? join(packageRoot, '.cache/upgrade', commit)
-  buildRevision(commit, dir)
-  return join(dir, 'bin/shoal')
-}
-
 /**
  * Creates an ext4 image of 2 GiB, into which the kernel copies the files. `mkfs.ext4 -d` would give no
  * directory an index, so a lookup would read all blocks of a large one
@@ -165,7 +157,10 @@ async function printRequests(): Promise<void> {
   }
 }
 
-const programs = [shoalPath, ...(values.against ? [builtProgram(values.against)] : [])]
+const programs = [
+  shoalPath,
+  ...(values.against ? [builtProgram(values.against, values['build-dir'])] : []),
+]
 const rows = values.rows.split(',')
 if (rows.includes('time')) await printTimes()
 if (rows.includes('file')) await withSite(shoalPath, 6 * GiB, printDownloads)

@@ -40,6 +40,14 @@ export function buildRevision(commit: string, dir: string): void {
   writeFileSync(join(dir, builtFile), '')
 }
 
+/** Returns the path of the command of `revision`. It is built if necessary, in `buildDir` or the cache. */
+export function builtProgram(revision: string, buildDir: string | undefined): string {
+  const commit = resolveCommit(revision)
+  const dir = buildDir ?? join(packageRoot, '.cache/upgrade', commit)
+  buildRevision(commit, dir)
+  return join(dir, 'bin/shoal')
+}
+
 function extract(commit: string, dir: string): void {
   const archive = execFileSync('git', ['archive', commit], { cwd: packageRoot, maxBuffer: 2 ** 30 })
   execFileSync('tar', ['-x', '-C', dir], { input: archive })

@@ -1,9 +1,8 @@
 // Runs PostgreSQL and pgbench on a volume that is being restored over a slow link, and kills the peer that
 // serves it. Every read, and the final content, must equal a model of the volume's bytes.
-import { type ChildProcess, spawn } from 'node:child_process'
+import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -13,6 +12,7 @@ import { BucketSite } from '../../helpers/cluster/bucket-site.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { noise } from '../../helpers/cluster/site.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
+import { documentBytes, ImageDatabase } from '../../helpers/platforms/image-database.ts'
 import { LoopDevice } from '../../helpers/platforms/loop-device.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
 import { programs } from '../../helpers/services/two-servers.ts'
@@ -25,47 +25,19 @@ const test = suite('a database on a volume that is being restored')
 const site = new BucketSite()
 const MiB = 2 ** 20
 const size = sized(512, 1536) * MiB
-const dir = mkdtempSync(join(tmpdir(), 'shoal-database-'))
-const [mount, imageFile] = [join(dir, 'mnt'), join(dir, 'image')]
-const asOwner = ['--reuid=postgres', '--regid=postgres', '--clear-groups']
-const connection = ['-h', dir, '-U', 'postgres']
-/** Bytes that the backup cannot compress, as those of a real database mostly are. */
-const documents = `create table documents (id int primary key, body text);
-  alter table documents alter body set storage plain;
-  insert into documents select id, (select string_agg(md5(id || '/' || n), '') from generate_series(1, 120) n)
-  from generate_series(1, ${size / 2 / 4096}) id`
+const database = new ImageDatabase()
+const { dir, imageFile, connection } = database
 
 /** A file that nothing reads. The restore cannot end while the test holds one of its parts back. */
 const ballast = noise(1, 24 * MiB)
 
 let model: Buffer
-let server: ChildProcess | undefined
-let device: LoopDevice | undefined
 /** The write whose outcome the end of its connection has left open. */
 let inDoubt: { offset: number; data: Buffer } | undefined
 const wrongReads: number[] = []
 
-const sql = async (query: string) =>
-  (await tool(`${programs}/psql`, ...connection, '-XAtqc', query)).trim()
+const sql = (query: string) => database.sql(query)
 const restore = async () => (await site.api.call('backup.status')).restores[0]
-
-async function startDatabase(): Promise<void> {
-  // Otherwise a recovery opens and syncs every file.
-  const settings = ['listen_addresses=', 'recovery_init_sync_method=syncfs', 'max_wal_size=64MB']
-  const args = ['-D', join(mount, 'data'), '-k', dir, ...settings.flatMap(one => ['-c', one])]
-  server = spawn('setpriv', [...asOwner, `${programs}/postgres`, ...args], { stdio: 'ignore' })
-  await until('the database', async () => (await sql('select 1')) === '1')
-}
-
-async function stopAll(signal: 'SIGINT' | 'SIGQUIT'): Promise<void> {
-  if (server?.exitCode === null && server.kill(signal)) await once(server, 'exit')
-  await until('the unmount', async () => {
-    await tool('sh', '-c', `! mountpoint -q ${mount} || umount ${mount}`)
-    return true
-  })
-  await device?.remove()
-  device = undefined
-}
 
 /** Keeps the model up to date, and compares each read with it. */
 function follow([header, data]: Buffer[], reply: Buffer | null): void {
@@ -83,11 +55,10 @@ async function serveOn(peer: string): Promise<number> {
   site.entry = peer
   const { id, uri } = await exportAt(site.api, 'copy', { takeover: true, limitMs: hangGuardMs })
   if (inDoubt) await settleDoubt(uri, inDoubt)
-  device = new LoopDevice(join(dir, peer), uri)
+  const device = new LoopDevice(join(dir, peer), uri)
   device.observe = follow
   await device.start(size, false)
-  await tool('mount', device.path, mount)
-  await startDatabase()
+  await database.startOn(device)
   return id
 }
 
@@ -114,18 +85,11 @@ async function startBenchmark(): Promise<{ committed: number; ended: Promise<unk
 }
 
 before(test, async () => {
-  chmodSync(dir, 0o777)
-  mkdirSync(mount)
-  await tool('truncate', '-s', `${size}`, imageFile)
-  await tool('mkfs.ext4', '-q', '-b', '4096', '-E', 'lazy_itable_init=0', imageFile)
-  await tool('mount', '-o', 'loop', imageFile, mount)
-  chmodSync(mount, 0o777)
-  writeFileSync(join(mount, 'ballast'), ballast)
-  await tool('setpriv', ...asOwner, `${programs}/initdb`, '-kN', '-A', 'trust', join(mount, 'data'))
-  await startDatabase()
+  await database.create(size)
+  writeFileSync(join(database.mount, 'ballast'), ballast)
   await tool(`${programs}/pgbench`, ...connection, '-iq', '-s', '1', 'postgres')
-  await sql(documents)
-  await stopAll('SIGINT')
+  await database.addDocuments(size / 2)
+  await database.stop('SIGINT')
   model = readFileSync(imageFile)
   await site.start(`${(3 * size) / MiB}MiB`, 3)
   await site.store.createBucket('vault')
@@ -135,9 +99,9 @@ before(test, async () => {
   await site.api.call('volume.delete', { params: { name: 'db' }, query: { purge: true } })
 })
 test.after(async () => {
-  await stopAll('SIGQUIT')
+  await database.stop('SIGQUIT')
   await site.stop()
-  rmSync(dir, { recursive: true })
+  database.remove()
 })
 
 test('pgbench runs through the restore and the loss of the serving peer', async () => {
@@ -154,14 +118,14 @@ test('pgbench runs through the restore and the loss of the serving peer', async 
   const { downloadedBytes } = await site.proxy.count(async () => {
     await site.run('backup restore vault/db copy')
     await serveOn('p2')
-    assert.is(await sql('select length(body) from documents where id = 4711'), '3840')
+    assert.is(await sql('select length(body) from documents where id = 4711'), `${documentBytes}`)
   })
   const seconds = Math.round((performance.now() - startMs) / 1_000)
   console.log(`the first query took ${seconds} s, and ${downloadedBytes} of ${stored} bytes`)
   const first = await startBenchmark()
   assert.ok((await restore())!.unrestored! > 0, 'the restore has ended too early')
   await site.killAtOnce('p2')
-  await stopAll('SIGQUIT')
+  await database.stop('SIGQUIT')
   await first.ended
 
   const exported = await serveOn('p3')
@@ -174,7 +138,7 @@ test('pgbench runs through the restore and the loss of the serving peer', async 
   const sums =
     '(select sum(abalance) from pgbench_accounts) = (select sum(delta) from pgbench_history)'
   assert.is(await sql(`select ${sums}`), 't')
-  await stopAll('SIGINT')
+  await database.stop('SIGINT')
   await second.ended
   await site.api.call('export.delete', { params: { id: exported }, query: { force: true } })
   assert.equal(wrongReads, [])
