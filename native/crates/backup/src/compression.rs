@@ -11,12 +11,18 @@ use crate::{Buffer, Error, Job};
 /// The fastest regular level. A link that is slow enough to gain from a higher one is rare.
 const LEVEL: i32 = 1;
 const MAGIC: [u8; 4] = [0x28, 0xB5, 0x2F, 0xFD];
-/// The input of one zstd frame in a part. No match reaches into an earlier frame, which makes a part of
+/// The input of one compressed frame. Each is compressed in one call, which takes a quarter less time than
+/// zstd's streaming, because that needs a ring buffer. No match reaches into an earlier frame, which makes
 /// typical files about 0.2 % larger than with a single frame.
 const FRAME_BYTES: usize = 2 << 20;
+/// The input of a frame that bypasses the compression. It has one block, which can be no larger.
+const RAW_FRAME_BYTES: usize = 128 << 10;
+const RAW_HEADER_BYTES: usize = 9;
+/// The most output that is sent between two pauses of a job with a limit.
+const PACED_BYTES: usize = 32 << 10;
 
-/// Runs `work` on a writer that compresses into `output`, at the rate that the job allows. While the
-/// compression is what limits the transfer, the writer's zstd frames hold the data nearly as it is.
+/// Runs `work` on a buffered writer that compresses into `output`, at the rate that the job allows. While
+/// the compression is what limits the transfer, the writer's zstd frames hold the data as it is.
 pub fn compressed<T>(
     job: &Job,
     output: impl Write,
@@ -24,68 +30,107 @@ pub fn compressed<T>(
 ) -> Result<T, Error> {
     let mut compressor = StreamCompressor::new(job, output).map_err(StreamError::Io)?;
     let result = work(&mut compressor)?;
-    compressor.end_frame().and_then(|mut output| output.flush()).map_err(StreamError::Io)?;
+    compressor.flush().map_err(StreamError::Io)?;
     Ok(result)
 }
 
-/// Compresses a stream, and begins a new frame whenever [`Bypass`] changes its choice.
-struct StreamCompressor<'a, W: Write> {
-    /// This is `None` only after an error at the end of a frame.
-    encoder: Option<zstd::Encoder<'static, Paced<'a, W>>>,
+/// Cuts a stream into frames, and compresses those for which [`Bypass`] is off.
+struct StreamCompressor<'a, W> {
+    job: &'a Job,
+    output: W,
+    zstd: zstd::bulk::Compressor<'static>,
+    /// Room for the header of a raw frame, followed by the input of the next frame.
+    input: Vec<u8>,
+    frame: Vec<u8>,
     bypass: Bypass,
-    /// The input of the current window, its start, and the time that the encoder has taken for it.
+    /// The input of the current window, its start, and the time that its compression has taken.
     bytes: usize,
     start: Instant,
-    encoding: Duration,
+    compressing: Duration,
 }
 
 impl<'a, W: Write> StreamCompressor<'a, W> {
     fn new(job: &'a Job, output: W) -> io::Result<Self> {
-        let output = Paced { job, output, elapsed: Duration::ZERO };
-        let encoder = Some(zstd::Encoder::new(output, LEVEL)?);
-        let bypass = Bypass::default();
-        Ok(Self { encoder, bypass, bytes: 0, start: now(), encoding: Duration::ZERO })
+        Ok(Self {
+            job,
+            output,
+            zstd: zstd::bulk::Compressor::new(LEVEL)?,
+            input: vec![0; RAW_HEADER_BYTES],
+            frame: Vec::new(),
+            bypass: Bypass::default(),
+            bytes: 0,
+            start: now(),
+            compressing: Duration::ZERO,
+        })
     }
 
-    fn encoder(&mut self) -> io::Result<&mut zstd::Encoder<'static, Paced<'a, W>>> {
-        self.encoder.as_mut().ok_or(io::ErrorKind::BrokenPipe.into())
+    /// Returns the bytes that the next frame can still take.
+    fn room(&self) -> usize {
+        let max = if self.bypass.is_on() { RAW_FRAME_BYTES } else { FRAME_BYTES };
+        RAW_HEADER_BYTES + max - self.input.len()
     }
 
-    fn end_frame(&mut self) -> io::Result<Paced<'a, W>> {
-        self.encoder.take().ok_or(io::ErrorKind::BrokenPipe)?.finish()
-    }
-
-    fn end_window(&mut self) -> io::Result<()> {
-        let sending = std::mem::take(&mut self.encoder()?.get_mut().elapsed);
-        let compressing = std::mem::take(&mut self.encoding).saturating_sub(sending);
-        let was_on = self.bypass.is_on();
-        self.bypass.end_window(now() - self.start, compressing);
-        if self.bypass.is_on() != was_on {
-            // The lowest level hardly searches for matches, and so costs about as much as a copy.
-            let level = if was_on { LEVEL } else { *zstd::compression_level_range().start() };
-            self.encoder = Some(zstd::Encoder::new(self.end_frame()?, level)?);
+    fn end_frame(&mut self) -> io::Result<()> {
+        let (header, content) = self.input.split_at_mut(RAW_HEADER_BYTES);
+        if content.is_empty() {
+            return Ok(());
         }
+        self.bytes += content.len();
+        let frame = if self.bypass.is_on() {
+            header.copy_from_slice(&raw_header(content.len()));
+            &self.input
+        } else {
+            let start = now();
+            self.frame.clear();
+            self.frame.reserve(zstd::zstd_safe::compress_bound(content.len()));
+            self.zstd.compress_to_buffer(content, &mut self.frame)?;
+            self.compressing += now() - start;
+            &self.frame
+        };
+        for piece in frame.chunks(if self.job.has_limit() { PACED_BYTES } else { frame.len() }) {
+            self.output.write_all(piece)?;
+            self.job.pace(piece.len())?;
+        }
+        self.input.truncate(RAW_HEADER_BYTES);
+        if self.bytes >= WINDOW_BYTES {
+            self.end_window();
+        }
+        Ok(())
+    }
+
+    fn end_window(&mut self) {
+        self.bypass.end_window(now() - self.start, std::mem::take(&mut self.compressing));
         self.bytes = 0;
         self.start = now();
-        Ok(())
     }
 }
 
 impl<W: Write> Write for StreamCompressor<'_, W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.bytes >= WINDOW_BYTES {
-            self.end_window()?;
+        if self.room() == 0 {
+            self.end_frame()?;
         }
-        let start = now();
-        let count = self.encoder()?.write(bytes)?;
-        self.encoding += now() - start;
-        self.bytes += count;
+        let count = bytes.len().min(self.room());
+        self.input.extend_from_slice(&bytes[..count]);
         Ok(count)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.encoder()?.flush()
+        self.end_frame()?;
+        self.output.flush()
     }
+}
+
+/// Returns the start of a frame whose only block holds `length` bytes as they are (RFC 8878, sections
+/// 3.1.1.1 and 3.1.1.2).
+fn raw_header(length: usize) -> [u8; RAW_HEADER_BYTES] {
+    assert!(length <= RAW_FRAME_BYTES);
+    let [m0, m1, m2, m3] = MAGIC;
+    let no_optional_fields = 0;
+    let window = (RAW_FRAME_BYTES.ilog2() as u8 - 10) << 3;
+    let last_raw_block = 1;
+    let [b0, b1, b2, _] = ((length as u32) << 3 | last_raw_block).to_le_bytes();
+    [m0, m1, m2, m3, no_optional_fields, window, b0, b1, b2]
 }
 
 #[allow(clippy::disallowed_methods, reason = "a transfer runs outside the simulator")]
@@ -114,8 +159,7 @@ pub(crate) fn decompressed_slice(bytes: &[u8]) -> io::Result<Box<dyn Read + '_>>
     }
 }
 
-/// Compresses into memory, at the rate that the job allows. Each frame is compressed in one call, which
-/// takes a quarter less time than [`compressed`], because zstd then needs no ring buffer.
+/// Compresses into memory, at the rate that the job allows.
 pub(crate) struct PartCompressor<'a> {
     job: &'a Job,
     zstd: zstd::bulk::Compressor<'static>,
@@ -162,27 +206,6 @@ impl Write for PartCompressor<'_> {
     }
 }
 
-struct Paced<'a, W> {
-    job: &'a Job,
-    output: W,
-    /// The time that the writes have taken, including their pauses.
-    elapsed: Duration,
-}
-
-impl<W: Write> Write for Paced<'_, W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let start = now();
-        let count = self.output.write(bytes)?;
-        self.job.pace(count)?;
-        self.elapsed += now() - start;
-        Ok(count)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.output.flush()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -197,19 +220,42 @@ mod tests {
         for _ in 0..3 {
             compressor.write_all(&plain).unwrap();
             compressor.flush().unwrap();
-            ends.push(compressor.encoder().unwrap().get_ref().output.len());
-            // Each window takes longer than the one before, and all of it in the encoder.
-            compressor.encoding = Duration::MAX / 4;
+            ends.push(compressor.output.len());
+            // Each window takes longer than the one before, and all of it in the compression.
+            compressor.compressing = Duration::MAX / 4;
             compressor.start = now() - Duration::from_secs(10) * (ends.len() as u32 - 2);
-            compressor.end_window().unwrap();
+            compressor.end_window();
         }
         let is_small: Vec<bool> =
             ends.windows(2).map(|ends| ends[1] - ends[0] < plain.len() * 3 / 4).collect();
         assert_eq!(is_small, [true, false, true], "{ends:?}");
-        let stream = compressor.end_frame().unwrap().output;
+        let stream = compressor.output;
         let mut found = Vec::new();
         decompressed(&stream[..]).unwrap().read_to_end(&mut found).unwrap();
         assert!(found == plain.repeat(3));
+    }
+
+    #[test]
+    fn a_stream_may_end_anywhere_in_a_frame_of_either_kind() {
+        for (is_raw, frame_bytes) in [(false, FRAME_BYTES), (true, RAW_FRAME_BYTES)] {
+            for length in [1, frame_bytes - 1, frame_bytes, 2 * frame_bytes + 1] {
+                let plain: Vec<u8> = (0..length).map(|at| (at % 251) as u8).collect();
+                let job = Job::background(Some(u64::MAX));
+                let mut compressor = StreamCompressor::new(&job, Vec::new()).unwrap();
+                if is_raw {
+                    compressor.bypass.end_window(Duration::from_secs(1), Duration::from_secs(1));
+                }
+                compressor.write_all(&plain).unwrap();
+                compressor.flush().unwrap();
+                if is_raw {
+                    let headers = length.div_ceil(frame_bytes) * RAW_HEADER_BYTES;
+                    assert_eq!(compressor.output.len(), length + headers);
+                }
+                let mut found = Vec::new();
+                decompressed(&compressor.output[..]).unwrap().read_to_end(&mut found).unwrap();
+                assert!(found == plain, "{length} bytes");
+            }
+        }
     }
 
     /// Releases 1.0 to 1.2 read parts with [`decompressed`].

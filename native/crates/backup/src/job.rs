@@ -104,7 +104,11 @@ impl Job {
 
     /// Returns the size of the reads. A job with a limit needs no speed, and a client then waits less for one.
     pub(crate) fn read_bytes(&self) -> u64 {
-        if self.limit.is_some() { LIMITED_READ_BYTES } else { crate::REQUEST_BYTES_MAX }
+        if self.has_limit() { LIMITED_READ_BYTES } else { crate::REQUEST_BYTES_MAX }
+    }
+
+    pub(crate) fn has_limit(&self) -> bool {
+        self.limit.is_some()
     }
 
     pub(crate) fn depth(&self) -> usize {

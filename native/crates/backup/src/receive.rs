@@ -122,10 +122,10 @@ fn fill_blocks(
     reader: &mut Reader<impl Read>,
     data: &mut [u8],
 ) -> Result<(), (usize, StreamError)> {
-    for (index, block) in data.chunks_mut(BLOCK as usize).enumerate() {
-        reader.fill(block).map_err(|error| (index * BLOCK as usize, error))?;
-    }
-    Ok(())
+    let start = reader.position();
+    reader
+        .fill(data)
+        .map_err(|error| (((reader.position() - start) / BLOCK * BLOCK) as usize, error))
 }
 
 /// Splits a range into pieces that each either lie within one block, or consist of whole blocks and

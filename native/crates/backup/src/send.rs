@@ -1,12 +1,11 @@
-//! Writes an exported snapshot as a stream, or passes on a stream that is being read.
+//! Writes an exported snapshot as a stream, or passes on a stream that is being read. Both write many
+//! small pieces, so their output should have a buffer.
 
-use std::io::{BufWriter, Read, Write};
+use std::io::{Read, Write};
 
 use crate::changed_data::ChangedData;
 use crate::stream::{Header, Manifest, Origin, Reader, Record, Writer};
 use crate::{Error, Export, Job, REQUEST_BYTES_MAX, Totals};
-
-const BUFFER_BYTES: usize = 256 << 10;
 
 /// What a stream contains.
 #[derive(Clone, Debug)]
@@ -38,10 +37,10 @@ pub fn send(
     let zeroes_gaps = zeroes_gaps && from.is_none();
     let changed = ChangedData::open(job, export, from.as_deref(), start)?;
     let header = Header { from, to: Some(to), size: changed.size() };
-    write(changed, &header, origin, zeroes_gaps, BufWriter::with_capacity(BUFFER_BYTES, output))
+    write(changed, &header, origin, zeroes_gaps, output)
 }
 
-/// Writes the stream of `changed` in many small pieces, so `output` should have a buffer.
+/// Writes the stream of `changed`.
 pub(crate) fn write(
     changed: ChangedData,
     header: &Header,
@@ -81,8 +80,7 @@ pub fn forward(
     output: impl Write,
 ) -> Result<Totals, Error> {
     let (manifest, mut totals) = (reader.manifest(), Totals::default());
-    let mut writer =
-        Writer::new(BufWriter::with_capacity(BUFFER_BYTES, output), reader.header(), manifest)?;
+    let mut writer = Writer::new(output, reader.header(), manifest)?;
     let mut buffer = vec![0; REQUEST_BYTES_MAX as usize];
     while let Some(Record { offset, length, is_zero }) = reader.next_record()? {
         if is_zero {

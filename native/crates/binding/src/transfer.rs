@@ -5,7 +5,7 @@
 #![allow(missing_docs)]
 
 use std::fs::File;
-use std::io::{BufReader, ErrorKind, Read, Write};
+use std::io::{BufReader, BufWriter, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
@@ -357,11 +357,12 @@ impl Transfer {
         let slot = self.input.clone();
         let end = self.end(fd)?;
         run(&self.job, move |_| {
-            let (length, input) = match end {
-                End::Descriptor(file) => (file.remaining(), decompressed(file)?),
-                End::Channel(channel) => (None, decompressed(channel)?),
+            // A channel has its own buffer, so another one would only add a copy.
+            let (length, buffer_bytes, input) = match end {
+                End::Descriptor(file) => (file.remaining(), BUFFER_BYTES, decompressed(file)?),
+                End::Channel(channel) => (None, 0, decompressed(channel)?),
             };
-            let reader = Reader::new(BufReader::with_capacity(BUFFER_BYTES, input))?;
+            let reader = Reader::new(BufReader::with_capacity(buffer_bytes, input))?;
             let header = reader.header().clone();
             let origin = reader.manifest().map(|manifest| manifest.origin.into());
             *lock(&slot) = Some((reader, length));
@@ -470,7 +471,9 @@ impl End {
         work: impl FnOnce(&mut dyn Write) -> Outcome<Totals>,
     ) -> Outcome<StreamTotals> {
         match self {
-            Self::Descriptor(mut file) => Ok(work(&mut file)?.into()),
+            Self::Descriptor(file) => {
+                Ok(work(&mut BufWriter::with_capacity(BUFFER_BYTES, file))?.into())
+            }
             Self::Channel(mut channel) => {
                 let totals = compressed(job, &mut channel, work)?;
                 channel.finish().map_err(StreamError::Io)?;

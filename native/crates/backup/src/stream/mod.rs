@@ -255,7 +255,8 @@ impl<R: Read> Reader<R> {
         self.records.next_record()
     }
 
-    /// Fills `buffer` with the next bytes of a record's data.
+    /// Fills `buffer` with the next bytes of a record's data. After an error, its start is valid as far
+    /// as [`Reader::position`] has advanced.
     pub fn fill(&mut self, buffer: &mut [u8]) -> Result<()> {
         self.records.fill(buffer)
     }

@@ -151,11 +151,19 @@ impl<R: Read> Reader<R> {
         Ok(Some(Record { offset, length, is_zero: tag == b'z' }))
     }
 
-    /// Fills `buffer` with the next bytes of the stream.
+    /// Fills `buffer` with the next bytes of the stream. After an error, the position counts those
+    /// that it has received.
     pub fn fill(&mut self, buffer: &mut [u8]) -> Result<()> {
-        let count = read_fully(&mut self.input, buffer)?;
-        self.position += count as u64;
-        if count < buffer.len() { Err(StreamError::Truncated(self.position)) } else { Ok(()) }
+        let mut filled = 0;
+        while filled < buffer.len() {
+            let count = self.input.read(&mut buffer[filled..])?;
+            if count == 0 {
+                return Err(StreamError::Truncated(self.position));
+            }
+            filled += count;
+            self.position += count as u64;
+        }
+        Ok(())
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
