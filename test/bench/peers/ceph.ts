@@ -2,7 +2,8 @@
 // image. It follows the manual deployment in Ceph's documentation, and expects a private loopback.
 import type { ChildProcess } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { once } from 'node:events'
+import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { sleep } from '../../helpers/sleep.ts'
@@ -44,7 +45,8 @@ export class CephCluster implements System {
   readonly target = ['--ioengine=rbd', '--clientname=admin', '--pool=rbd', '--rbdname=bench']
   readonly #root: DebianRoot
   readonly #dir: string
-  readonly #daemons: ChildProcess[] = []
+  /** By their names, such as `osd.0`. */
+  readonly #daemons = new Map<string, ChildProcess>()
 
   constructor(root: DebianRoot, dir: string) {
     this.#root = root
@@ -57,8 +59,7 @@ export class CephCluster implements System {
     mkdirSync(this.#dir)
     process.env.CEPH_CONF = join(this.#dir, 'ceph.conf')
     const settings = { ...this.#deployment(fsid), ...cephSettings, ...plan.ceph_options }
-    const lines = Object.entries(settings).map(([key, value]) => `${key} = ${value}\n`)
-    writeFileSync(process.env.CEPH_CONF, `[global]\n${lines.join('')}`)
+    writeFileSync(process.env.CEPH_CONF, section('global', settings))
     await this.#startMonitor(fsid)
     this.#launch('mgr', 'a')
     for (const id of osds) await this.#startOsd(id, plan.disk_bytes)
@@ -90,12 +91,40 @@ export class CephCluster implements System {
 
   /** The daemons are idle once deferred writes and the compactions of RocksDB have ended. */
   async settle(): Promise<void> {
-    const processes = this.#daemons.map(({ pid }) => ({ pid: pid!, data_pid: null }))
+    const processes = [...this.#daemons.values()].map(({ pid }) => ({ pid: pid!, data_pid: null }))
     await until('Ceph to be idle', async () => {
       const before = clusterCpuSeconds(processes)
       await sleep(idleMs)
       return clusterCpuSeconds(processes) - before < (idleShare * idleMs) / 1000
     })
+  }
+
+  async limitCaches(bytes: number): Promise<void> {
+    const settings = {
+      bluestore_cache_autotune: 'false',
+      bluestore_cache_size: `${bytes}`,
+      rocksdb_cache_size: `${bytes}`,
+      // Each shard would keep some objects, however small the limit is.
+      osd_num_cache_shards: '1',
+      // The kernel would otherwise cache all of RocksDB.
+      bluefs_buffered_io: 'false',
+      // RocksDB keeps its indexes and filters outside the limit, as they would fit on a real OSD.
+      rocksdb_cache_index_and_filter_blocks: 'false',
+    }
+    appendFileSync(process.env.CEPH_CONF!, section('osd', settings))
+    const stop = (id: number) => {
+      const daemon = this.#daemons.get(`osd.${id}`)!.removeAllListeners('exit')
+      daemon.kill()
+      return once(daemon, 'exit')
+    }
+    await Promise.all(osds.map(stop))
+    for (const id of osds) this.#launch('osd', `${id}`)
+    // The monitor may still list the old daemons as up.
+    for (const id of osds) {
+      const compact = () => this.#ceph(`tell osd.${id} compact`).then(() => true)
+      await until(`the compaction of osd.${id}`, () => compact().catch(() => false))
+    }
+    await this.waitUntilClean()
   }
 
   /** The settings that place the cluster in one directory of one machine. */
@@ -160,7 +189,7 @@ export class CephCluster implements System {
       const lastLines = readFileSync(log, 'utf8').split('\n').slice(-40).join('\n')
       throw new Error(`${kind}.${id} has exited. Its log ends with:\n${lastLines}`)
     })
-    this.#daemons.push(daemon)
+    this.#daemons.set(`${kind}.${id}`, daemon)
   }
 
   async #status(): Promise<CephStatus> {
@@ -174,6 +203,12 @@ export class CephCluster implements System {
   #run(line: string): Promise<string> {
     return this.#root.run(...line.split(' '))
   }
+}
+
+/** Returns a section of ceph.conf. */
+function section(name: string, settings: Record<string, string>): string {
+  const lines = Object.entries(settings).map(([key, value]) => `${key} = ${value}\n`)
+  return `[${name}]\n${lines.join('')}`
 }
 
 /** The fields of `ceph status` that the benchmark uses. */

@@ -2,9 +2,19 @@
 // conditions as Markdown.
 import { formatSize } from '../../../src/common/units.ts'
 import { median } from '../against/median.ts'
-import { type Figures, shapes } from '../io/fio-result.ts'
+import { type Figures, type Shape, shapes } from '../io/fio-result.ts'
 import { cephHeading } from '../io/page.ts'
 import type { Plan } from './options.ts'
+
+/** The last workload, for which the servers have too little memory to cache their metadata. */
+export const uncachedShape: Shape = {
+  name: '4 KiB random read, QD 32, small caches',
+  rw: 'randread',
+  blockBytes: 4096,
+  depth: 32,
+}
+/** The bytes of data for each byte of those caches. That is the least memory that Shoal needs. */
+export const dataPerCacheByte = 8192
 
 /** The figures of both systems, by the name of the workload. */
 export type Round = Record<'shoal' | 'ceph', Record<string, Figures>>
@@ -25,6 +35,8 @@ export interface Report {
   /** The codes of the health checks that Ceph raised at the end. */
   ceph_warnings: string[]
   rounds: Round[]
+  /** The disk reads for each request of `uncachedShape`, unless no block device counts them. */
+  uncached_disk_reads: Record<keyof Round, number> | null
 }
 
 /** The medians of a workload. The ratios are Shoal's throughput divided by Ceph's in the same round. */
@@ -40,7 +52,7 @@ export interface Comparison {
 
 /** Returns a comparison for each workload. `rounds` must not be empty. */
 export function compare(rounds: readonly Round[]): Comparison[] {
-  return shapes.map(({ name, blockBytes }) => {
+  return [...shapes, uncachedShape].map(({ name, blockBytes }) => {
     const unit = blockBytes < 2 ** 20 ? 'IOPS' : 'MiB/s'
     const rate = (figures: Figures) =>
       unit === 'IOPS' ? figures.iops : figures.bytes_per_s / 2 ** 20
@@ -71,6 +83,10 @@ export function renderReport(report: Report): string {
   const server = plan.is_converged
     ? 'a peer with a replica, so its reads and a third of its writes used neither TCP nor encryption'
     : 'a diskless client, so all data of both systems crossed TCP'
+  const reads = report.uncached_disk_reads
+  const misses = reads
+    ? `\n  A read then took ${reads.shoal.toFixed(2)} disk reads in Shoal, and ${reads.ceph.toFixed(2)} in Ceph.`
+    : ''
   return `| | Shoal | Ceph | ratio | range of the ratio | Shoal's p99 | Ceph's p99 |
 |---|--:|--:|--:|--:|--:|--:|
 ${compare(rounds).map(tableRow).join('\n')}
@@ -80,6 +96,7 @@ ${compare(rounds).map(tableRow).join('\n')}
   ${Math.round(100 * machine.idle_load)} % busy while both clusters were idle.
 - Data: three replicas of a filled volume of ${formatSize(plan.volume_bytes)},
   on disk files of ${formatSize(plan.disk_bytes)} on ${machine.file_system}.
+- Small caches: ${formatSize(plan.volume_bytes / dataPerCacheByte)} for each server.${misses}
 - Rounds: ${plan.rounds}, of ${plan.seconds} s for each workload.
   Each column is a median, and a ratio above 1 means that Shoal is faster.
 - Clients: Ceph used librbd without its cache. Shoal used NBD to ${server}.

@@ -1,6 +1,7 @@
 // Runs both clusters and the rounds of the comparison, and prints the report as JSON. `main.ts` starts it
 // as the first process of new namespaces, so the kernel ends every daemon and mount when it exits.
 import { execFileSync } from 'node:child_process'
+import { existsSync, readFileSync } from 'node:fs'
 import { cpus, release } from 'node:os'
 import { join } from 'node:path'
 import { packageRoot } from '../../../src/common/version.ts'
@@ -10,7 +11,7 @@ import { fioJob, parseFio, type Shape, shapes } from '../io/fio-result.ts'
 import { CephCluster, cephSettings } from './ceph.ts'
 import { DebianRoot } from './debian-root.ts'
 import type { Plan } from './options.ts'
-import type { Report, Round } from './report.ts'
+import { dataPerCacheByte, type Report, type Round, uncachedShape } from './report.ts'
 import { startShoal } from './shoal.ts'
 import type { System } from './system.ts'
 
@@ -40,14 +41,39 @@ async function measure(systems: Systems, side: keyof Systems, shape: Shape) {
   return figures
 }
 
+const orderOf = (round: number) => (round % 2 === 0 ? sides.toReversed() : sides)
+
 /** A workload runs on both systems before the next one starts, because a machine's speed can drift. */
 async function runRound(systems: Systems, index: number): Promise<Round> {
-  const order = index % 2 === 0 ? sides.toReversed() : sides
+  const order = orderOf(index)
   console.error(`round ${index + 1} of ${plan.rounds}: ${order.join(', then ')}`)
   const round: Round = { shoal: {}, ceph: {} }
   for (const shape of shapes)
     for (const side of order) round[side][shape.name] = await measure(systems, side, shape)
   return round
+}
+
+/** Limits the caches of both systems, and adds the reads that then miss them to each round. */
+async function addUncachedReads(systems: Systems, rounds: Round[]): Promise<void> {
+  console.error('restarting both systems with small caches')
+  for (const side of sides) await systems[side].limitCaches(plan.volume_bytes / dataPerCacheByte)
+  for (const [index, round] of rounds.entries())
+    for (const side of orderOf(index))
+      round[side][uncachedShape.name] = await measure(systems, side, uncachedShape)
+}
+
+/** Counts the reads of the device below `dir` in a run without a ramp, which fio would not count. */
+async function countDiskReads(systems: Systems): Promise<Report['uncached_disk_reads']> {
+  const stat = `/sys/dev/block/${(await tool('stat', '--format=%Hd:%Ld', dir)).trim()}/stat`
+  if (!existsSync(stat)) return null
+  const readsSoFar = () => Number.parseInt(readFileSync(stat, 'utf8'), 10)
+  const count = async ({ target }: System) => {
+    const before = readsSoFar()
+    const job = fioJob(uncachedShape, plan.seconds, plan.volume_bytes)
+    const { ops } = parseFio(await root.run('fio', ...job, ...target), uncachedShape)
+    return (readsSoFar() - before) / ops
+  }
+  return { shoal: await count(systems.shoal), ceph: await count(systems.ceph) }
 }
 
 /** Returns the share of all cores that is in use during one second. */
@@ -85,6 +111,9 @@ async function run(): Promise<Report> {
     rounds.push(await runRound(systems, rounds.length))
     await ceph.waitUntilClean()
   }
+  const ceph_warnings = await ceph.warnings()
+  await addUncachedReads(systems, rounds)
+  const uncached_disk_reads = await countDiskReads(systems)
   const fileSystems = await tool('findmnt', '--noheadings', '--output=FSTYPE', '--target', dir)
   const machine = {
     processor: cpus()[0]?.model ?? 'unknown',
@@ -94,7 +123,7 @@ async function run(): Promise<Report> {
     idle_load,
   }
   const ceph_settings = { ...cephSettings, ...plan.ceph_options }
-  return { plan, versions, machine, ceph_settings, ceph_warnings: await ceph.warnings(), rounds }
+  return { plan, versions, machine, ceph_settings, ceph_warnings, rounds, uncached_disk_reads }
 }
 
 // The input ends when the parent is interrupted or killed.

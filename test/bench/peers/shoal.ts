@@ -26,6 +26,16 @@ export async function startShoal(plan: Plan): Promise<System> {
       await demo.waitHealthy()
       await demo.waitForFold()
     },
+    async limitCaches(bytes) {
+      process.env[envName('data.memory')] = `${bytes}`
+      process.env.SHOAL_NO_BUNDLE = '1'
+      process.env.NODE_OPTIONS = `--import=${import.meta.resolve('./small-budget-preload.ts')}`
+      for (const name of ['p1', 'p2', 'p3']) {
+        await demo.act('stop', name)
+        await demo.act('start', name)
+        await demo.waitHealthy()
+      }
+    },
   }
 }
 

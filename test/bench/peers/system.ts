@@ -6,4 +6,6 @@ export interface System {
   readonly target: string[]
   /** Waits until the work that earlier writes deferred has ended. */
   settle(): Promise<void>
+  /** Restarts the servers with only `bytes` of memory each for their caches. */
+  limitCaches(bytes: number): Promise<void>
 }

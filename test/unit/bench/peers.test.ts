@@ -4,14 +4,20 @@ import * as assert from 'uvu/assert'
 import { shapes } from '../../bench/io/fio-result.ts'
 import { cephHeading } from '../../bench/io/page.ts'
 import { readOptions } from '../../bench/peers/options.ts'
-import { compare, type Report, type Round, withResults } from '../../bench/peers/report.ts'
+import {
+  compare,
+  type Report,
+  type Round,
+  uncachedShape,
+  withResults,
+} from '../../bench/peers/report.ts'
 
 const peers = suite('comparison with Ceph')
 
 function roundOf(shoal: number, ceph: number): Round {
   const side = (iops: number) => {
     const rest = { ops: iops, p50_us: 1, p99_us: 2, p999_us: 3 }
-    const rows = shapes.map(one => [
+    const rows = [...shapes, uncachedShape].map(one => [
       one.name,
       { iops, bytes_per_s: iops * one.blockBytes, ...rest },
     ])
@@ -28,6 +34,7 @@ function reportOf(round: Round, ...args: string[]): Report {
     ceph_settings: {},
     ceph_warnings: [],
     rounds: [round],
+    uncached_disk_reads: { shoal: 1.5, ceph: 2.25 },
   }
 }
 
@@ -45,6 +52,7 @@ peers('results replace those of the same medium, and keep the rest of the page',
   page = withResults(page, reportOf(roundOf(333, 1)))
   assert.match(page, /The method\.\n\n### Results on a disk\n.* 333 .*on tmpfs\n.* 222 /s)
   assert.not.match(page, '111')
+  assert.match(page, /small caches: IOPS \| 333 .* 1\.50 disk reads in Shoal, and 2\.25 in Ceph/s)
   assert.ok(page.endsWith('.\n\n## Next\n\nText.\n'))
 })
 
