@@ -142,6 +142,8 @@ pub enum Mutant {
     RepeatedWithoutHistory,
     /// A forwarder resends the write of a client that is gone.
     AbandonedWriteResent,
+    /// No relay is tried for a forwarder whose dials a firewall refuses.
+    RefusedForwarderNotRelayed,
     /// The head of a shared volume reports an attachment as fenced while writes from that
     /// attachment are still in flight.
     FenceBeforeDrain,

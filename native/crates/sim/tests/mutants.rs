@@ -414,6 +414,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::CacheOutlivesFlatten,
     Mutant::RepeatedWithoutHistory,
     Mutant::AbandonedWriteResent,
+    Mutant::RefusedForwarderNotRelayed,
     Mutant::VouchOverridesStorage,
     Mutant::OutdatedPeerVouched,
     Mutant::DisputedBlockServed,

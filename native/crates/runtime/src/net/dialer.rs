@@ -210,6 +210,10 @@ impl Dialer {
         if dialled.as_ref().is_err_and(|error| error.is_silent) {
             self.paths.observe(Observation::Silent { peer: target.address.peer });
         }
+        let is_forwarder = matches!(target.purpose, Purpose::Forwarding(_));
+        if is_forwarder && dialled.as_ref().is_err_and(|error| error.is_refused) {
+            self.paths.on_forwarder_refused(target.address.peer);
+        }
         match dialled {
             // DHCP may have exchanged the peers' addresses. As with the fallbacks, the connections of the
             // cluster state suffice to distribute the new ones.

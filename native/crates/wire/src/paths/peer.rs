@@ -9,6 +9,9 @@ use super::{Class, Command, Fault, Member, Move, Networks, Outcome, Path, Report
 
 /// The shortest time between two rounds of probes that silent connections start.
 const ROUND_GAP_US: u64 = 200_000;
+/// For how long a forwarder must be refused before relays are tried. By then, the head of a process that
+/// has died has usually moved, and a process that restarts listens again.
+const REFUSALS_US: u64 = 2_000_000;
 /// The number of relays that are tried at once.
 const RELAYS_MAX: usize = 2;
 /// How long a path must be down before it is reported as a fault.
@@ -27,6 +30,10 @@ pub(super) struct PeerPaths {
     round_us: Option<u64>,
     /// Whether a connection has fallen silent since the last round of probes.
     is_suspected: bool,
+    /// When a forwarder was first refused, if no probe has been answered since.
+    refused_since_us: Option<u64>,
+    /// Whether such refusals have lasted, and one has come since relays were last tried.
+    has_refused_forwarder: bool,
     has_tried_relays: bool,
     /// The number of relays that have been tried, by which the next candidates are chosen while
     /// relays fail.
@@ -45,6 +52,8 @@ impl PeerPaths {
             may_relay: false,
             round_us: None,
             is_suspected: false,
+            refused_since_us: None,
+            has_refused_forwarder: false,
             has_tried_relays: false,
             relays_tried: 0,
             outages: OutageMeter::default(),
@@ -117,6 +126,14 @@ impl PeerPaths {
         self.is_suspected = true;
     }
 
+    pub fn on_forwarder_refused(&mut self, now_us: u64) {
+        mutant!(RefusedForwarderNotRelayed => return);
+        if now_us >= *self.refused_since_us.get_or_insert(now_us) + REFUSALS_US {
+            self.has_refused_forwarder = true;
+            self.suspect();
+        }
+    }
+
     fn round_due_us(&self, interval_us: u64) -> u64 {
         let gap_us = if self.is_suspected { ROUND_GAP_US } else { interval_us };
         self.round_us.map_or(0, |round_us| round_us + gap_us)
@@ -175,6 +192,8 @@ impl PeerPaths {
             Outcome::Answered(answer) => {
                 state.on_answer(now_us, began_us, answer);
                 self.outages.on_answer();
+                self.refused_since_us = None;
+                self.has_refused_forwarder = false;
             }
             Outcome::Silent => {
                 state.last = Some((began_us, Ending::Silent));
@@ -233,14 +252,16 @@ impl PeerPaths {
     // Relays.
 
     /// Returns whether every direct path has failed in a way that a relay can avoid. A peer whose host
-    /// acknowledges the probes is merely slow or stopped.
+    /// acknowledges the probes is merely slow or stopped. A refusal may also come from a firewall, which
+    /// is worth finding out for a forwarder, because nothing else would end its wait.
     pub fn needs_relays(&self) -> bool {
         mutant!(NoRelay => return false);
         let endings = self.allowed().map(PathState::ending);
         let is_silent = endings.clone().any(|ending| ending == Some(Ending::Silent));
         mutant!(RelayForSlowPeer => let is_silent = true);
         let has_failed = |ending| matches!(ending, Some(Ending::Silent | Ending::Failed));
-        is_silent && !self.has_tried_relays && endings.clone().all(has_failed)
+        let is_worth_trying = is_silent || self.has_refused_forwarder;
+        is_worth_trying && !self.has_tried_relays && endings.clone().all(has_failed)
     }
 
     /// Returns the round-trip time to this peer if it can serve as a relay.
@@ -256,6 +277,7 @@ impl PeerPaths {
     pub fn try_relays(&mut self, now_us: u64, candidates: &[PeerId], out: &mut Vec<Command>) {
         assert!(self.paths.iter().all(PathState::is_direct), "failed relays are removed");
         self.has_tried_relays = !candidates.is_empty();
+        self.has_refused_forwarder = false;
         for _ in 0..candidates.len().min(RELAYS_MAX) {
             let relay = candidates[self.relays_tried % candidates.len()];
             self.relays_tried += 1;

@@ -88,6 +88,13 @@ impl PathTable {
         }
     }
 
+    /// Reports that `peer` has refused the dial of a forwarder. If that lasts, relays are tried.
+    pub fn on_forwarder_refused(&mut self, now_us: u64, peer: PeerId) {
+        if let Some(paths) = self.peers.get_mut(&peer) {
+            paths.on_forwarder_refused(now_us);
+        }
+    }
+
     /// Starts a round of probes to every peer.
     pub fn suspect_all(&mut self) {
         self.peers.values_mut().for_each(PeerPaths::suspect);

@@ -91,6 +91,12 @@ impl Paths {
         self.monitor.send(MonitorMessage::TableChanged);
     }
 
+    /// Reports that `peer` has refused the dial of a forwarder (see [`PathTable::on_forwarder_refused`]).
+    pub fn on_forwarder_refused(&self, peer: PeerId) {
+        self.table().on_forwarder_refused(clock::now_us(), peer);
+        self.monitor.send(MonitorMessage::TableChanged);
+    }
+
     /// Passes a connection's observation to the table.
     pub fn observe(&self, observation: Observation) {
         let mut table = self.table();

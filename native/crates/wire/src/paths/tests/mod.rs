@@ -98,6 +98,29 @@ fn relays_a_dead_link(seed: u64) -> Verdict {
     require(!model.has_relays(), "a relay that is not needed is not probed")
 }
 
+fn relays_a_refused_forwarder(seed: u64) -> Verdict {
+    let mut model = Model::new(seed, 1 + seed as usize % 2);
+    let before = model.used();
+    let redial = |model: &mut Model, host, dials| {
+        model.host = host;
+        for _ in 0..dials {
+            model.table.on_forwarder_refused(model.now_us, PEER);
+            model.run(100 * MS);
+        }
+    };
+    redial(&mut model, Host::Refusing, 15);
+    require(model.relay_probes == 0, "a restart causes no relayed traffic")?;
+    model.host = Host::Running;
+    model.run(5 * S);
+    redial(&mut model, Host::Filtered, 30);
+    model.run(10 * S);
+    let is_relayed = |path: &Path| matches!(path, Path::Relay(_));
+    require(model.used().iter().all(is_relayed), "a refused forwarder is relayed")?;
+    model.host = Host::Running;
+    model.run(20 * S);
+    require(model.used() == before, "connections leave the relay")
+}
+
 fn blames_no_path_for_its_peer(seed: u64) -> Verdict {
     let mut model = Model::new(seed, 1 + seed as usize % 3);
     for host in [Host::Overloaded, Host::Paused, Host::Refusing, Host::Dead] {
@@ -132,11 +155,12 @@ fn converges(seed: u64) -> Verdict {
     Ok(())
 }
 
-const SCENARIOS: [Scenario; 6] = [
+const SCENARIOS: [Scenario; 7] = [
     fails_over_and_returns,
     reports_a_dead_standby,
     reports_the_only_chosen_network,
     relays_a_dead_link,
+    relays_a_refused_forwarder,
     blames_no_path_for_its_peer,
     converges,
 ];
@@ -152,13 +176,18 @@ fn every_scenario_passes() {
 
 #[test]
 fn each_mutant_breaks_its_rule() {
-    let cases: [(Mutant, Scenario, &str); 10] = [
+    let cases: [(Mutant, Scenario, &str); 11] = [
         (Mutant::SilenceIgnored, fails_over_and_returns, "connections leave a dead path"),
         (Mutant::DownWithoutComparison, blames_no_path_for_its_peer, "none is held down"),
         (Mutant::DownByOldAnswer, blames_no_path_for_its_peer, "none is held down"),
         (Mutant::NoHoldDown, fails_over_and_returns, "a path is held down, longer each time"),
         (Mutant::HoldDownConstant, fails_over_and_returns, "a path is held down, longer each time"),
         (Mutant::NoRelay, relays_a_dead_link, "a dead link is relayed, but not by a witness"),
+        (
+            Mutant::RefusedForwarderNotRelayed,
+            relays_a_refused_forwarder,
+            "a refused forwarder is relayed",
+        ),
         (Mutant::RelayForSlowPeer, blames_no_path_for_its_peer, "no relay is tried"),
         (Mutant::RelayKept, relays_a_dead_link, "a relay that is not needed is not probed"),
         (Mutant::NoSpreading, fails_over_and_returns, "connections are spread"),

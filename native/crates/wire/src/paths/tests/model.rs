@@ -30,6 +30,8 @@ pub enum Host {
     /// The remote peer's kernel acknowledges packets, but the process does not run.
     Paused,
     Refusing,
+    /// The remote peer runs, but a firewall refuses all direct connections to it.
+    Filtered,
     Dead,
 }
 
@@ -247,7 +249,8 @@ impl Model {
             _ if host == Host::Dead || (peer == PEER && self.cuts.contains(&path)) => {
                 (if is_open { SILENCE_US } else { CONNECT_TIMEOUT_US }, Outcome::Silent)
             }
-            Host::Running => (small_us + large_us, answered),
+            Host::Filtered if matches!(path, Path::Direct(_)) => (0, Outcome::Failed),
+            Host::Running | Host::Filtered => (small_us + large_us, answered),
             Host::Overloaded => (S + self.rng.below(2 * S), answered),
             Host::Refusing => (0, Outcome::Failed),
             Host::Paused | Host::Dead => return,
