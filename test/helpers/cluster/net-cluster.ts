@@ -258,6 +258,12 @@ export class NetCluster {
     inside(this.peer(to), 'iptables', '-w', '-A', 'INPUT', ...rule)
   }
 
+  /** Answers every TCP packet that `from` sends to `to` with a reset, as a firewall may. */
+  refuse(from: string, to: string): void {
+    const rule = ['-p', 'tcp', '-s', this.peer(from).address, '-j', 'REJECT']
+    inside(this.peer(to), 'iptables', '-w', '-A', 'INPUT', ...rule, '--reject-with', 'tcp-reset')
+  }
+
   cutBoth(one: string, other: string): void {
     this.cut(one, other)
     this.cut(other, one)

@@ -38,6 +38,7 @@ pub const POINTS: &[&str] = &[
     "lanes: pause timed out",
     "live write parked",
     "local data kept for a lost block",
+    "move of a shared head announced",
     "no space: layer cannot be created",
     "no space: old data corrupt",
     "no space: old data lost",

@@ -142,6 +142,12 @@ pub enum Mutant {
     RepeatedWithoutHistory,
     /// A forwarder resends the write of a client that is gone.
     AbandonedWriteResent,
+    /// The head of a shared volume follows its writers as readily after a move as before (rule B13).
+    MoveWithoutBackoff,
+    /// The head of a shared volume moves although a forwarder has not agreed (rule B14).
+    MoveWithoutAgreement,
+    /// A peer requests a head that was released for another peer (rule B14).
+    SuccessorNotAwaited,
     /// No relay is tried for a forwarder whose dials a firewall refuses.
     RefusedForwarderNotRelayed,
     /// The head of a shared volume reports an attachment as fenced while writes from that

@@ -19,6 +19,7 @@ mod reservations;
 mod resync_backoff;
 mod scope;
 mod sequencer;
+mod sequencer_timing;
 mod shared;
 mod sources;
 mod store_views;
@@ -42,9 +43,9 @@ pub use process_gate::{Admission, ProcessGate};
 pub use reservations::ReservationPlanner;
 pub use scope::Scope;
 pub use sequencer::{
-    Action, HeadEntry, HeadKey, HeadSequencer, HeadState, Input, PeerView, Purpose,
-    SequencerTiming, VolumeInput,
+    Action, HeadEntry, HeadKey, HeadSequencer, HeadState, Input, PeerView, Purpose, VolumeInput,
 };
+pub use sequencer_timing::SequencerTiming;
 pub use shared::Ticket;
 pub use sources::{Sources, alternative_sources};
 pub use store_views::{StoreUpdate, StoreViewTracker};

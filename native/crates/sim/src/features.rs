@@ -109,6 +109,8 @@ pub struct Features {
     pub(crate) zeros: bool,
     /// The peers of the workload `shared` are virtual machines, which are suspended with their clocks.
     pub(crate) virtual_peers: bool,
+    /// The head of a shared volume moves to the peer that does most of the writing.
+    pub(crate) moving_heads: bool,
     /// After the final checks, a trial combines faults that exceed the redundancy for a while.
     pub(crate) double_faults: bool,
     /// After the final checks, machines are restored from images that no other replica can reveal.
@@ -161,7 +163,7 @@ impl Features {
         WORKLOADS[self.workload].1
     }
 
-    fn additions(&mut self) -> [(&'static str, &mut bool); 26] {
+    fn additions(&mut self) -> [(&'static str, &mut bool); 27] {
         [
             ("calm", &mut self.calm),
             ("liveness", &mut self.liveness),
@@ -189,6 +191,7 @@ impl Features {
             ("shortcuts", &mut self.shortcuts),
             ("rebuilt-logs", &mut self.rebuilt_logs),
             ("fills", &mut self.fills),
+            ("moving-heads", &mut self.moving_heads),
         ]
     }
 

@@ -302,6 +302,10 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::WaitingRequestOvertaken, "block-status,fills", 20),
     (Mutant::UsedRestoreUndone, "block-status,fills", 20),
     (Mutant::FillDeposesClient, "fills", 11),
+    // These need the trials of a shared volume.
+    (Mutant::SuccessorNotAwaited, "shared,moving-heads", 0),
+    (Mutant::MoveWithoutAgreement, "shared,moving-heads", 2),
+    (Mutant::MoveWithoutBackoff, "shared,moving-heads", 6),
 ];
 
 /// Two mutants that only delay a peer, by omitting a repeated message. The seeds of all others were

@@ -245,6 +245,12 @@ fn suspended_virtual_peers_serve_no_outdated_data() {
 }
 
 #[test]
+fn the_head_of_a_shared_volume_follows_its_writers() {
+    let report = run_seeds("shared,moving-heads,paths", sample(0..1, 200)).to_string();
+    assert!(report.contains("move of a shared head") && report.contains("trial of a main writer"));
+}
+
+#[test]
 fn seeds_with_divided_heads_pass() {
     let first = first_seed_of_version();
     let report = run_seeds("mixed,cache,lanes", (1..2).chain(first..first + sized(0, 110, 440)));

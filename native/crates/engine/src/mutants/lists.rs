@@ -24,7 +24,7 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 309] = [
+    pub const ALL: [Self; 312] = [
         Self::MissingRangeRead, Self::MissingRangeWritten, Self::SupersededFillAccepted, Self::PresentRangeFilled,
         Self::FillBeforeGrant, Self::MissingRangeIsHole, Self::WaitingRequestOvertaken, Self::FillOvertaken,
         Self::UsedRestoreUndone, Self::FillContinuesAfterRecovery, Self::AttemptOutlivesRecovery,
@@ -42,6 +42,7 @@ impl Mutant {
         Self::StateNotWrittenAhead, Self::NewerStateIgnored, Self::NewerDiskServes, Self::RemovedReaderContinues,
         Self::UnlockBeforeConfirm, Self::ReadsUnchecked, Self::ServeBeforeResend, Self::OldHeadTrusted,
         Self::DuplicateApplied, Self::SuspendedWritesResent, Self::FenceBeforeDrain, Self::SealBeforeConfirm,
+        Self::MoveWithoutBackoff, Self::MoveWithoutAgreement, Self::SuccessorNotAwaited,
         Self::RefusedForwarderNotRelayed,
         Self::H1AckWithoutJoiner, Self::AckWithoutAll, Self::DuplicateCounted, Self::H2RepliesOutliveEpoch,
         Self::H3JoinerLeftOut, Self::H4StampsOnly, Self::ResyncSkipsAnEpoch, Self::H5StampNotStored,

@@ -22,23 +22,6 @@ pub struct PeerView<'a> {
     pub now_us: u64,
 }
 
-/// The delays of a sequencer, and what it may assume of the clock.
-#[derive(Clone, Copy, Debug)]
-pub struct SequencerTiming {
-    /// The least delay before a refused head is requested again.
-    pub retry_us: u64,
-    /// How long the head of a volume that is no longer attached may drain its I/O.
-    pub drain_us: u64,
-    /// Whether the peer's clock may stop while time passes, as that of a virtual machine does.
-    pub clock_may_stop: bool,
-}
-
-impl Default for SequencerTiming {
-    fn default() -> Self {
-        Self { retry_us: 500_000, drain_us: 2_000_000, clock_may_stop: false }
-    }
-}
-
 /// Identifies a request to the cluster in [`VolumeInput::Answered`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {

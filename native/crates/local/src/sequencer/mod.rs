@@ -22,7 +22,7 @@ use shoal_engine::head::{HeadCommand, HeadEvent, HeadTiming, ReadMode};
 use shoal_engine::shared::Notice;
 use shoal_types::{HeadEpoch, PgId, VolumeId, invariant, mutant};
 
-pub use api::{Action, HeadKey, Input, PeerView, Purpose, SequencerTiming, VolumeInput};
+pub use api::{Action, HeadKey, Input, PeerView, Purpose, VolumeInput};
 use entry::SharedEntry;
 pub use entry::{HeadEntry, HeadState};
 use worklist::Worklist;
@@ -32,7 +32,7 @@ use super::heads::{
     orphaned_heads,
 };
 use super::shared::{SharedAttachment, SharedInput, Step, Ticket, confirm_fences, is_restricted};
-use super::{ChainTracker, Scope};
+use super::{ChainTracker, Scope, SequencerTiming};
 use shoal_state::hex::ProcessNonce;
 use shoal_state::{Applied, ClusterState, Command, Outcome, Rejection, StateCursor, Volume};
 
@@ -590,10 +590,8 @@ impl HeadSequencer {
         let (Some(me), Some(entry)) = (view.me, self.entries.get_mut(&volume)) else { return };
         invariant!(!entry.is_shared(), "an attachment has one forwarder (rule B1)");
         let key = entry.key;
-        let mut attachment = SharedAttachment::new(me, self.process, volume, entry.generation);
-        if self.timing.clock_may_stop {
-            attachment = attachment.with_confirmed_reads();
-        }
+        let mut attachment =
+            SharedAttachment::new(me, self.process, volume, entry.generation, self.timing);
         if entry.is_job {
             attachment = attachment.into_proxy();
         }

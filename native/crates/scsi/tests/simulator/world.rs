@@ -68,8 +68,8 @@ pub fn run(seed: u64) -> Result<(), Violation> {
         owner: Some(PeerId(0)),
         forwarders: (0..PEERS as u64).map(forwarder).collect(),
         unit: UnitVersion::default(),
-        restricted: Vec::new(),
         repeats_writes: true,
+        ..Roster::default()
     };
     let mut world = World {
         net: Network::new(seed),

@@ -20,6 +20,8 @@ use crate::history::value::{SECTOR_BYTES, SECTORS, fill};
 const ABANDONED_MAX: usize = 12;
 /// Time for which heads and members may remember that a store was full.
 const FULL_GRACE_US: u64 = 10_000_000;
+/// With the addition `moving-heads`, another peer becomes the main writer after this time.
+const WRITER_TURN_US: u64 = 4_000_000;
 /// Marks the IDs of the liveness check's requests, which share the heads with those of the clients.
 const PROBE_ID_BIT: u64 = 1 << 61;
 
@@ -40,6 +42,8 @@ pub struct Clients {
     values: u64,
     /// Clients issue no more requests, because the final checks are about to run.
     stopped: bool,
+    /// Clients wait, because a trial issues the requests.
+    pub is_paused: bool,
     /// For each timeline whose final read was issued, whether it has succeeded.
     final_reads: BTreeMap<Timeline, bool>,
     /// The requests that have had a final answer since this was last cleared, as the volume, the first
@@ -61,6 +65,10 @@ impl Clients {
 
     pub fn is_idle(&self) -> bool {
         self.in_flight.is_empty()
+    }
+
+    pub fn is_in_flight(&self, op_id: u64) -> bool {
+        self.in_flight.contains_key(&op_id)
     }
 
     /// Returns whether the operator waits for the read of a single block.
@@ -122,14 +130,12 @@ impl Clients {
             return None;
         }
         let mut heads = cx.targets_of(volume);
+        heads.retain(|_| !self.is_paused);
         heads.retain(|id| !is_isolated(*id, cx));
         // Clients usually pick the newest head, and sometimes one that may already be deposed.
         let newest = cx.plan.shared.is_none() && cx.rng.percent(70);
         let chosen = if newest { heads.last().copied() } else { cx.rng.pick(&heads).copied() };
-        let is_running = |id: &u64| {
-            cx.describe_target(*id).is_some_and(|(peer, _)| cx.remaining_pause_us(peer).is_none())
-        };
-        let Some(head) = chosen.filter(is_running) else {
+        let Some(head) = chosen.filter(|id| is_awake(*id, cx)) else {
             cx.schedule(20_000, Event::Client { volume, client });
             return None;
         };
@@ -138,6 +144,12 @@ impl Clients {
             (OpKind::Read, cx.rng.below(used) * cx.plan.stride * SECTORS, SECTORS)
         } else {
             self.choose_op(used, cx)
+        };
+        let head = match kind {
+            OpKind::Write(_) => {
+                main_writer(&heads, cx).filter(|id| is_awake(*id, cx)).unwrap_or(head)
+            }
+            _ => head,
         };
         let is_protected = checks.atlas.is_write_protected(volume, from, count, cx);
         let op = (if is_protected { OpKind::Read } else { kind }, from, count);
@@ -414,6 +426,19 @@ impl Clients {
         cx: &mut Context,
     ) -> Option<Submission> {
         let head = *cx.targets_of(volume).last()?;
+        self.request_at(head, (volume, blocks), is_write, histories, cx)
+    }
+
+    /// Like [`Self::operator_request`], for this head or endpoint. Returns `None` if that is gone.
+    pub fn request_at(
+        &mut self,
+        head: u64,
+        (volume, blocks): (VolumeId, Range<u64>),
+        is_write: bool,
+        histories: &mut Histories,
+        cx: &mut Context,
+    ) -> Option<Submission> {
+        cx.describe_target(head)?;
         self.values += 1;
         let kind = if is_write { OpKind::Write(self.values + 1) } else { OpKind::Read };
         let op = (kind, blocks.start * SECTORS, (blocks.end - blocks.start) * SECTORS);
@@ -433,6 +458,16 @@ impl Clients {
             self.abort_requests_of(target, checks, cx);
         }
     }
+}
+
+fn is_awake(target: u64, cx: &Context) -> bool {
+    cx.describe_target(target).is_some_and(|(peer, _)| cx.remaining_pause_us(peer).is_none())
+}
+
+/// Returns the target that gets most of the writes at this time, so that the head has a reason to move.
+fn main_writer(targets: &[u64], cx: &mut Context) -> Option<u64> {
+    let turn = (cx.now_us / WRITER_TURN_US) as usize;
+    (cx.plan.moves_heads() && cx.rng.percent(90)).then(|| targets[turn % targets.len()])
 }
 
 /// Chooses a request for which a head has a shortcut. That is a discard or a block status of the extent

@@ -39,6 +39,7 @@ use shoal_types::{MapEpoch, VolumeId};
 use crate::checks::Checks;
 use crate::context::{Context, Event, PerPeer, Requester};
 use crate::observer::Observer;
+use crate::plan::Plan;
 use crate::supervisor::{Health, Shutdown, Stores};
 use caches::Caches;
 use clients::Submission;
@@ -53,6 +54,7 @@ pub use metadata::handshake::{hello_nonce, identify};
 pub use metadata::tie_breaker::{CHECK_INTERVAL_US, storage_record};
 pub use metadata::{BarrierPurpose, Metadata, Unreserved};
 pub use sequencing::{send_before_grant, ungranted_head};
+pub use shared::MOVE_TIMING;
 pub use shared_links::{SharedLinks, schedule_shared};
 
 pub struct SimCluster {
@@ -89,9 +91,9 @@ struct Process {
 }
 
 impl Process {
-    fn new(nonce: ProcessNonce, is_virtual: bool) -> Self {
+    fn new(nonce: ProcessNonce, plan: &Plan) -> Self {
         Self {
-            heads: LocalHeads::new(nonce, is_virtual),
+            heads: LocalHeads::new(nonce, plan),
             health: Health::default(),
             resyncs: Resyncs::default(),
             shutdown: Shutdown::new(nonce),
@@ -119,9 +121,7 @@ impl SimCluster {
             caches: Caches::default(),
             positions: positions::Positions::default(),
             monitors: Monitors::new(cx.plan.peers),
-            processes: PerPeer::new(nodes, |peer| {
-                Process::new(cx.nodes[peer].nonce, cx.plan.has_virtual_peers)
-            }),
+            processes: PerPeer::new(nodes, |peer| Process::new(cx.nodes[peer].nonce, &cx.plan)),
         }
     }
 
@@ -142,7 +142,7 @@ impl SimCluster {
             self.meta.crash(peer, cx);
             self.stores.on_peer_crashed(peer);
             self.positions.on_peer_crashed(peer);
-            self.processes[peer] = Process::new(cx.nodes[peer].nonce, cx.plan.has_virtual_peers);
+            self.processes[peer] = Process::new(cx.nodes[peer].nonce, &cx.plan);
         }
     }
 

@@ -18,11 +18,9 @@ use super::metadata::Notification;
 use super::shared::{excuse_endpoints, set_shared_head};
 use crate::checks::find_missed_volume;
 use crate::context::{Context, ServiceEvent, id_of};
+use crate::plan::Plan;
 use crate::supervisor::Continuation;
 
-/// A refused head is due at the next tick, which [`RETRY_PER_LEASE`] schedules.
-const TIMING: SequencerTiming =
-    SequencerTiming { retry_us: 0, drain_us: 500_000, clock_may_stop: false };
 /// Retries of a refused take per lease duration.
 const RETRY_PER_LEASE: u64 = 8;
 
@@ -44,9 +42,16 @@ pub struct LocalHeads {
 }
 
 impl LocalHeads {
-    pub fn new(process: ProcessNonce, clock_may_stop: bool) -> Self {
+    pub fn new(process: ProcessNonce, plan: &Plan) -> Self {
+        let timing = SequencerTiming {
+            // A refused head is due at the next tick, which `RETRY_PER_LEASE` schedules.
+            retry_us: 0,
+            drain_us: 500_000,
+            clock_may_stop: plan.has_virtual_peers,
+            moves_heads: plan.moves_heads(),
+        };
         Self {
-            sequencer: HeadSequencer::new(process, SequencerTiming { clock_may_stop, ..TIMING }),
+            sequencer: HeadSequencer::new(process, timing),
             waiting: BTreeMap::new(),
             running: BTreeMap::new(),
             devices: BTreeMap::new(),

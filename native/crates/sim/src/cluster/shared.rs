@@ -5,7 +5,9 @@
 use std::collections::VecDeque;
 
 use shoal_engine::head::{HeadCommand, HeadEvent};
-use shoal_engine::shared::{SharedCommand, SharedEvent, SharedTiming, SharedVolume};
+use shoal_engine::shared::{
+    MoveTiming, Notice, SharedCommand, SharedEvent, SharedTiming, SharedVolume,
+};
 use shoal_meta::local::{HeadEntry, HeadKey, VolumeInput};
 use shoal_meta::state::Command;
 use shoal_types::VolumeId;
@@ -16,6 +18,13 @@ use crate::context::{Context, Endpoint, SharedTask, id_of, number_of};
 
 /// The longest wait for a timer, because the clock may stop or jump meanwhile.
 const TICK_US_MAX: u64 = 500_000;
+/// Heads move much sooner than in production, so that many moves meet a fault.
+pub const MOVE_TIMING: MoveTiming = MoveTiming {
+    period_us: 300_000,
+    writes_per_second: 7,
+    ready_us: 500_000,
+    memory_us: 15_000_000,
+};
 
 impl SimCluster {
     /// Creates the endpoint of a forwarder. A head with the same key keeps its requests.
@@ -141,6 +150,9 @@ impl SimCluster {
                 self.head_event(head, HeadEvent::Request { op_id, op }, cx);
             }
             SharedCommand::Notify(notice) => {
+                if matches!(notice, Notice::MoveAgreed { .. }) {
+                    cx.counts.add_fault("move of a shared head");
+                }
                 self.sequence_later(peer, volume, VolumeInput::Notice(key, notice), cx);
             }
             SharedCommand::Dial { peer: to, attempt } => {
@@ -196,7 +208,8 @@ fn shared_timing(cx: &Context) -> SharedTiming {
     let lease_us = cx.plan.lease_ms * 1000;
     let report_us = lease_us / 20;
     let overdue_us = lease_us * 5 / 2;
-    SharedTiming { redial_us: lease_us / 40, report_us, overdue_us, ..SharedTiming::default() }
+    let redial_us = lease_us / 40;
+    SharedTiming { redial_us, report_us, overdue_us, moves: MOVE_TIMING, ..SharedTiming::default() }
 }
 
 pub fn set_shared_head(peer: u64, forwarder: HeadKey, head: Option<u64>, cx: &mut Context) {

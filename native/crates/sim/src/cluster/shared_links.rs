@@ -165,6 +165,12 @@ impl SharedLinks {
         cx.rng.pick(&open).copied()
     }
 
+    /// Holds back the head's messages to a forwarder until this time.
+    pub fn stall_answers_to(&mut self, endpoint: u64, until_us: u64, cx: &Context) {
+        let link = cx.endpoints.get(&endpoint).and_then(|one| self.open.get_mut(&one.outbound?));
+        link.into_iter().for_each(|link| link.to_forwarder.stalled_until_us = until_us);
+    }
+
     /// Holds back the head's messages on a link for `for_us`, and often the forwarder's resent
     /// requests too.
     pub fn stall_answers(&mut self, link: u64, for_us: u64, cx: &mut Context) {

@@ -191,6 +191,7 @@ impl Plan {
         if features.restricted {
             plan.add_restricted_client(seed);
         }
+        plan.add_shared_features(features, seed);
         plan.audits = features.audits;
         plan.has_caches = features.cache;
         plan.writes_state_ahead =

@@ -16,6 +16,7 @@ mod outage_trials;
 mod pair_trials;
 mod path_trials;
 mod restores;
+mod shared_trials;
 mod site_trials;
 mod way_out;
 
@@ -165,7 +166,7 @@ impl Simulation {
     }
 
     fn run_faults(&mut self, has_calm_periods: bool, cx: &mut Context) {
-        let trial_us = self.run_path_trial(cx);
+        let trial_us = self.run_shared_trials(cx) + self.run_path_trial(cx);
         let mut until_us = cx.plan.faults_until_us + trial_us;
         let mut calm_at_us = if has_calm_periods { CALM_EVERY_US + trial_us } else { u64::MAX };
         // A run in which few requests get through is extended, up to three times its length.

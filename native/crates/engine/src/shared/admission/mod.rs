@@ -1,10 +1,11 @@
 //! The admission in front of one head. It decides when a forwarded request may enter the head, so
 //! that a write which is resent takes effect once (rules B3–B5), and it reports the forwarders for
 //! which others wait (rule B6). Its submodule `guards` adds the rules for the requests of gateways,
-//! and `departures` that for the writes of a suspended forwarder.
+//! `departures` that for the writes of a suspended forwarder, and `migration` those for moving the head.
 
 mod departures;
 mod guards;
+mod migration;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -19,6 +20,7 @@ use crate::client::{ClientError, ClientOp, ClientReply, OpResult};
 use crate::common::RangeLocks;
 use crate::cover::cover;
 use departures::Departures;
+use migration::Migration;
 
 /// The number of bytes in a group of the lock table.
 const LOCK_GROUP_BYTES: u64 = 4 << 20;
@@ -112,6 +114,7 @@ pub(super) struct Admission {
     committing: Option<(u64, (ForwarderId, u64))>,
     senders: BTreeMap<ForwarderId, Sender>,
     departures: Departures,
+    migration: Migration,
     links: BTreeMap<u64, ForwarderId>,
     /// Whether all writes that were sent to earlier heads have been resent and locked.
     is_open: bool,
@@ -141,6 +144,7 @@ impl Admission {
             committing: None,
             senders: BTreeMap::new(),
             departures: Departures::default(),
+            migration: Migration::new(roster, timing.moves, now_us),
             links: BTreeMap::new(),
             is_open: false,
             requests: BTreeMap::new(),
@@ -198,6 +202,7 @@ impl Admission {
             self.links.retain(|_, sender| *sender != id);
         }
         self.add_senders(roster, false);
+        self.migration.on_roster(roster);
         self.on_unit(roster.unit);
         if std::mem::replace(&mut self.size_bytes, roster.size_bytes) != roster.size_bytes {
             self.lock_deferred();
@@ -294,6 +299,7 @@ impl Admission {
         self.next_key += 1;
         sender.requests.insert(number, key);
         sender.bytes += bytes;
+        self.migration.count(sender.peer, &work);
         sender.stop_expecting(number);
         let from = Some(id);
         let stage = Stage::Deferred;

@@ -297,9 +297,8 @@ impl Rig {
             head_epoch: self.head_epoch,
             owner: Some(PEER),
             forwarders,
-            unit: Default::default(),
-            restricted: Vec::new(),
             repeats_writes: true,
+            ..Roster::default()
         };
         self.send_shared(SharedMessage::Event(SharedEvent::Roster(roster)));
     }

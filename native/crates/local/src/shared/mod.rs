@@ -4,27 +4,31 @@
 //! The peer's [`HeadSequencer`](super::HeadSequencer) passes every [`SharedInput`] to a
 //! [`SharedAttachment`] together with the current cluster state, and passes its [`Step`]s on.
 
+mod roster;
+
 use std::collections::BTreeSet;
 
 use shoal_engine::head::{ChainReport, CutPhase, HeadConfig, HeadEvent, HeadTiming};
-use shoal_engine::shared::{Barrier, ForwarderId, Notice, Restriction, Roster, SharedEvent};
+use shoal_engine::shared::{Barrier, ForwarderId, Notice, Roster, SharedEvent};
 use shoal_state::hex::ProcessNonce;
 use shoal_state::{
-    Applied, ClusterState, Command, FenceReason, HeadOwner, MemberState, Outcome, Peer, Rights,
-    StoredUnit, UnitAuthor, Volume,
+    Applied, ClusterState, Command, FenceReason, HeadOwner, MemberState, Outcome, Peer, UnitAuthor,
+    Volume,
 };
 use shoal_types::{HeadEpoch, PeerId, PolicyId, VolumeId, invariant, mutant};
 
-use super::ChainTracker;
 use super::heads::{head_config, head_reads};
+use super::{ChainTracker, SequencerTiming};
+use roster::{capable_peers, roster_of, successors_of};
 
-/// The level from which a suspended forwarder repeats its writes (rule B12).
-const REPEATED_WRITES_LEVEL: u32 = 6;
 /// The least interval between two requests for the same head, or two registrations.
 const RETRY_US: u64 = 50_000;
 /// How long a shared volume's head may finish its requests before it is handed over to another
 /// peer. The remaining requests are resent to the next head.
 const HAND_OVER_US: u64 = 500_000;
+/// How long after the announcement of a move the other peers leave the head to the successor. It covers
+/// the agreement and the hand-over.
+const SUCCESSION_US: u64 = 1_500_000;
 
 /// Identifies a request of a shared attachment to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,6 +45,8 @@ pub enum Ticket {
     Confirm,
     /// The proposal that changes the SCSI reservations (the unit record) from this revision.
     Commit(u64),
+    /// The proposal that shows whether this peer can follow the head of this epoch to that successor.
+    Follow(HeadEpoch, PeerId),
     /// A proposal whose result does not matter.
     Other,
 }
@@ -143,6 +149,19 @@ impl LocalHead {
             sealing: None,
         }
     }
+
+    /// Returns whether it has completed its takeover, and has not begun to stop.
+    fn is_serving(&self) -> bool {
+        self.is_shared && self.is_active && !self.is_closing && !self.is_revoked
+    }
+}
+
+/// A move that a head has announced (rule B14).
+#[derive(Clone, Copy, Debug)]
+struct Succession {
+    from: HeadEpoch,
+    to: PeerId,
+    until_us: u64,
 }
 
 /// One run of an attachment's forwarder, with the heads that the peer runs meanwhile.
@@ -162,15 +181,21 @@ pub struct SharedAttachment {
     last_take: Option<((HeadEpoch, Option<HeadOwner>), u64)>,
     /// Whether the forwarder has reported a stall since the last request.
     is_stalled: bool,
-    /// Whether the heads confirm their reads even under a lease (protocol rule 56).
-    confirms_reads: bool,
+    succession: Option<Succession>,
+    timing: SequencerTiming,
     now_us: u64,
     steps: Vec<Step>,
 }
 
 impl SharedAttachment {
     /// Begins the attachment `generation` in the process `process` of peer `me`.
-    pub fn new(me: PeerId, process: ProcessNonce, volume: VolumeId, generation: u64) -> Self {
+    pub fn new(
+        me: PeerId,
+        process: ProcessNonce,
+        volume: VolumeId,
+        generation: u64,
+        timing: SequencerTiming,
+    ) -> Self {
         Self {
             me,
             process,
@@ -183,7 +208,8 @@ impl SharedAttachment {
             in_flight: BTreeSet::new(),
             last_take: None,
             is_stalled: false,
-            confirms_reads: false,
+            succession: None,
+            timing,
             now_us: 0,
             steps: Vec::new(),
         }
@@ -193,12 +219,6 @@ impl SharedAttachment {
     /// attachment of its own (`docs/internals/restricted-clients.md`, rule R6).
     pub fn into_proxy(self) -> Self {
         Self { phase: Phase::Proxying, ..self }
-    }
-
-    /// Makes every head of this attachment confirm its reads, because the peer's clock may stop while
-    /// the other forwarders continue (protocol rule 56).
-    pub fn with_confirmed_reads(self) -> Self {
-        Self { confirms_reads: true, ..self }
     }
 
     /// Returns whether the peer may run the head for the forwarders.
@@ -240,7 +260,10 @@ impl SharedAttachment {
             SharedInput::Reconcile => {}
             SharedInput::Proposed(ticket, outcome) => self.on_proposed(state, ticket, outcome),
             SharedInput::Notice(notice) => self.on_notice(notice),
-            SharedInput::HeadActive => self.head.iter_mut().for_each(|head| head.is_active = true),
+            SharedInput::HeadActive => {
+                self.head.iter_mut().for_each(|head| head.is_active = true);
+                self.follow(state);
+            }
             SharedInput::HeadReport(report) => self.on_report(state, report),
             SharedInput::HeadStopped => self.on_head_stopped(),
             SharedInput::Close { deadline_us } => self.send(SharedEvent::Close { deadline_us }),
@@ -292,10 +315,10 @@ impl SharedAttachment {
             self.send(SharedEvent::Suspend);
         }
         self.update_head(state, volume);
-        let unit = state.unit(volume.id).map(StoredUnit::version).unwrap_or_default();
-        let restricted = restrictions_of(state, volume);
-        let repeats_writes = state.level() >= REPEATED_WRITES_LEVEL;
-        let roster = Roster { unit, restricted, repeats_writes, ..roster_of(volume) };
+        let mut roster = roster_of(state, volume);
+        if self.timing.moves_heads && self.head.as_ref().is_some_and(LocalHead::is_serving) {
+            roster.successors = successors_of(state, volume);
+        }
         if roster != self.roster {
             self.roster = roster.clone();
             self.send(SharedEvent::Roster(roster));
@@ -333,12 +356,7 @@ impl SharedAttachment {
     /// Returns whether this peer should hand the shared volume's head over: it is cut off from a
     /// disk, and another peer can run the head (rule B2).
     fn should_yield(&self, state: &ClusterState, volume: &Volume) -> bool {
-        let faults = state.faults();
-        let can_serve = |(_, peer): &(ForwarderId, PeerId)| {
-            let record = &state.peers()[peer];
-            !faults.is_cut_off(*peer) && record.state == MemberState::In && !record.is_restricted()
-        };
-        faults.is_cut_off(self.me) && roster_of(volume).forwarders.iter().any(can_serve)
+        state.faults().is_cut_off(self.me) && capable_peers(state, volume).next().is_some()
     }
 
     fn fence(&mut self) {
@@ -381,6 +399,9 @@ impl SharedAttachment {
                     self.release(head_epoch);
                 }
             }
+            (Ticket::Follow(head_epoch, to), Some(Ok(_))) => {
+                self.send(SharedEvent::Ready { head_epoch, to });
+            }
             _ => {}
         }
     }
@@ -409,6 +430,12 @@ impl SharedAttachment {
                 let command = Command::CommitUnit { volume, expected, author, record };
                 self.propose(Ticket::Commit(expected), command);
             }
+            Notice::Moving { head_epoch, to } => self.on_moving(head_epoch, to),
+            Notice::MoveAgreed { head_epoch, to } => {
+                if head_epoch == self.roster.head_epoch && self.roster.successors.contains(&to) {
+                    self.close_head(self.now_us + HAND_OVER_US);
+                }
+            }
             Notice::Stopped => {
                 // The attachment may outlive this process. No later head needs to wait for it.
                 if let (Phase::Forwarding { epoch }, false) = (self.phase, self.is_fenced) {
@@ -422,11 +449,34 @@ impl SharedAttachment {
 
     // The head.
 
+    /// Prepares for an announced move. This peer agrees only once it has committed a command, because
+    /// without the leader no peer could take the head, or learn where it is (rule B14). The confirmation
+    /// of no fences changes nothing, and is rejected unless that head is still the current one.
+    fn on_moving(&mut self, head_epoch: HeadEpoch, to: PeerId) {
+        let until_us = self.now_us + SUCCESSION_US;
+        self.succession = Some(Succession { from: head_epoch, to, until_us });
+        let command =
+            Command::ConfirmFences { volume: self.volume, head_epoch, generations: Vec::new() };
+        self.propose(Ticket::Follow(head_epoch, to), command);
+    }
+
+    /// Returns whether the volume's head is being released for another peer.
+    fn awaits_successor(&self, volume: &Volume) -> bool {
+        mutant!(SuccessorNotAwaited => return false);
+        self.succession.is_some_and(|Succession { from, to, until_us }| {
+            from == volume.head.epoch && to != self.me && self.now_us < until_us
+        })
+    }
+
     /// Requests the head if it is free, or if its owner may have failed. The leader decides whether
     /// that owner's lease is over (rule B2).
     fn take_head(&mut self, state: &ClusterState, volume: &Volume) {
         let is_busy = [Ticket::Take, Ticket::Release].iter().any(|t| self.in_flight.contains(t));
         if is_busy || self.head.is_some() || !self.is_serving() || is_restricted(state, self.me) {
+            return;
+        }
+        if self.awaits_successor(volume) {
+            self.is_stalled = false;
             return;
         }
         let record = (volume.head.epoch, volume.head.owner);
@@ -466,7 +516,8 @@ impl SharedAttachment {
         let settings = (config.size_bytes, config.min_in_sync as u8);
         self.head = Some(LocalHead { settings, ..LocalHead::new(head_epoch, chain, true) });
         self.steps.push(Step::StartHead(Box::new(config)));
-        if self.confirms_reads {
+        // The other forwarders continue while this peer's clock is stopped (protocol rule 56).
+        if self.timing.clock_may_stop {
             self.steps.push(Step::Head(HeadEvent::ConfirmReads));
         }
         self.steps.push(Step::Head(HeadEvent::Granted { head_epoch, reads, views }));
@@ -565,30 +616,6 @@ impl SharedAttachment {
 /// Returns whether `peer` is a restricted client, which never runs a head.
 pub(crate) fn is_restricted(state: &ClusterState, peer: PeerId) -> bool {
     state.peers().get(&peer).is_some_and(Peer::is_restricted)
-}
-
-fn restrictions_of(state: &ClusterState, volume: &Volume) -> Vec<(PeerId, Restriction)> {
-    let holders = volume.attachments.iter().filter_map(|held| state.peers().get(&held.peer));
-    let restriction = |peer: &Peer| match peer.rights_on(volume) {
-        Rights::Write => (peer.id, Restriction::ReadWrite),
-        Rights::Read | Rights::None => (peer.id, Restriction::ReadOnly),
-    };
-    holders.filter(|peer| peer.is_restricted()).map(restriction).collect()
-}
-
-fn roster_of(volume: &Volume) -> Roster {
-    let running = volume.forwarders.iter().filter(|forwarder| forwarder.is_running);
-    let forwarders = running.filter_map(|forwarder| {
-        let held = volume.attachments.iter().find(|a| a.generation == forwarder.generation)?;
-        Some((ForwarderId { generation: held.generation, epoch: forwarder.epoch }, held.peer))
-    });
-    Roster {
-        size_bytes: volume.size_bytes,
-        head_epoch: volume.head.epoch,
-        owner: volume.head.owner.map(|owner| owner.peer),
-        forwarders: forwarders.collect(),
-        ..Roster::default()
-    }
 }
 
 /// Returns the command with which a head that serves no forwarders confirms the pending fences. It
