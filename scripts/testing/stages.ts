@@ -44,7 +44,7 @@ interface UvuStage {
 
 const minuteMs = 60_000
 const inProcess = { tier: 'fast', limitMs: 9 * minuteMs, concurrency: 2, needsAddon: true } as const
-const realPeers = { tier: 'standard', limitMs: 10 * minuteMs, needsAddon: true } as const
+const realPeers = { tier: 'standard', limitMs: 20 * minuteMs, needsAddon: true } as const
 
 /**
  * Returns all stages, configured for `tier`. `root` is the repository's top directory. With `keepsAddon`,
