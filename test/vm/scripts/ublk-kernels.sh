@@ -1,7 +1,6 @@
 # Devices on each release of the ublk driver that lacks something which a later one has. The guest's
 # kernel stands in for the older ones (native/crates/ublk/src/extensions.rs).
 # shellcheck shell=sh
-. "$SHOAL_ROOT/test/vm/scripts/shoal-lib.sh"
 . "$SHOAL_ROOT/test/vm/scripts/ublk-leaks-lib.sh"
 
 bring_up

@@ -1,5 +1,6 @@
-# Checks that no ublk device stays behind. It needs shoal-lib.sh, and the running peer p1.
+# Checks that no ublk device stays behind. The peer p1 must be running.
 # shellcheck shell=sh
+. "$SHOAL_ROOT/test/vm/scripts/shoal-lib.sh"
 
 has_no_device() { [ -z "$(ls /sys/class/ublk-char)" ]; }
 expect_no_device() { until_true $hang_guard has_no_device || die "a device has leaked $1"; }
