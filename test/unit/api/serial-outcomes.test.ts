@@ -129,6 +129,7 @@ test('each loop has work in loop-work.ts, unless no request can outdate what it 
     // These commit nothing.
     'check the tokens of running work',
     'warn iSCSI hosts of low space',
+    'record the progress of the only voter',
     // These record what only their own process or its machine knows.
     'record the history',
     'record the use of tokens',
