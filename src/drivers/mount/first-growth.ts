@@ -1,6 +1,6 @@
 // Holds a new mount back until a volume that grows by itself has room. The daemon enlarges only mounted
 // volumes, and the first writer of a small one would otherwise fill it before that.
-import type { ApiClient } from '../../api/client.ts'
+import type { Reply } from '../../api/contract.ts'
 import { poll } from '../../common/clock.ts'
 import { freeBytesMin } from '../../common/fill.ts'
 import { mountAt } from '../../filesystems/mount-table.ts'
@@ -11,12 +11,15 @@ const growthWaitMs = 10_000
 const growthPollMs = 100
 
 /** Waits a limited time for the file system at `dir` to grow, if it is short of space and its volume may grow. */
-export async function awaitFirstGrowth(api: ApiClient, name: string, dir: string): Promise<void> {
+export async function awaitFirstGrowth(
+  dir: string,
+  showVolume: () => Promise<Reply<'volume.show'>>,
+): Promise<void> {
   const mount = await mountAt(dir)
   const first = mount && !mount.isReadOnly && (await readUsage(mount))
   if (!first || first.freeBytes >= freeBytesMin) return
   // The mount has succeeded, so a failure to ask must not fail it.
-  const volume = await api.call('volume.show', { params: { name } }).catch(() => null)
+  const volume = await showVolume().catch(() => null)
   if (!volume || (volume.settings.grow_to ?? 0) <= volume.size) return
   await poll(growthWaitMs, growthPollMs, async () => {
     const usage = await readUsage(mount)

@@ -65,7 +65,7 @@ export class Mounter implements VolumeMounter {
     const request = readOnlyIfSnapshot(wanted)
     const view = await withLock(checkMountable(request.volume), () => this.#mount(request))
     // The growth needs the lock too.
-    await awaitFirstGrowth(this.#api, view.volume, view.dir)
+    await awaitFirstGrowth(view.dir, () => this.#describe(view.volume, undefined))
     return view
   }
 
