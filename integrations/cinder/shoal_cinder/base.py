@@ -54,7 +54,7 @@ def size_in_gib(found):
 class BaseDriver(driver.VolumeDriver):
     """Provides Cinder's volumes, snapshots and groups from a Shoal cluster."""
 
-    VERSION = '3.0.0'
+    VERSION = '4.0.0'
     SUPPORTS_ACTIVE_ACTIVE = True
     # The statistics for Cinder's scheduler that depend on the protocol.
     PROTOCOL_STATS = {}
