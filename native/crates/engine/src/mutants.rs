@@ -180,6 +180,8 @@ pub enum Mutant {
     FenceBeforePermitEnds,
     /// A head is released while its permits are valid (rule B20).
     ReleaseBeforeRecall,
+    /// A peer that shuts down gives its lease up while its permits are valid (rule B20).
+    LeaseEndsBeforePermits,
     /// A process takes the head of its predecessor while that one's permits are valid (rule B20).
     InheritedPermitsIgnored,
     /// A peer whose clock may stop relies on the term of its permit (rule B21).

@@ -439,6 +439,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::DirectReadIgnoresGuard,
     Mutant::PermitBeforeTakeover,
     Mutant::InheritedPermitsIgnored,
+    Mutant::LeaseEndsBeforePermits,
     Mutant::VouchOverridesStorage,
     Mutant::OutdatedPeerVouched,
     Mutant::DisputedBlockServed,

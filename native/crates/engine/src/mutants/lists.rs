@@ -24,7 +24,7 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 332] = [
+    pub const ALL: [Self; 333] = [
         Self::MissingRangeRead, Self::MissingRangeWritten, Self::SupersededFillAccepted, Self::PresentRangeFilled,
         Self::FillBeforeGrant, Self::MissingRangeIsHole, Self::WaitingRequestOvertaken, Self::FillOvertaken,
         Self::UsedRestoreUndone, Self::FillContinuesAfterRecovery, Self::AttemptOutlivesRecovery,
@@ -50,7 +50,7 @@ impl Mutant {
         Self::DirectReadIgnoresGuard, Self::DirectReadDuringFill, Self::PermitTermIgnored,
         Self::PermitOutlivesLease, Self::DepartedPermitForgotten, Self::FenceBeforePermitEnds,
         Self::ReleaseBeforeRecall, Self::InheritedPermitsIgnored, Self::StoppedReaderTrustsTerm,
-        Self::RoundWithoutMembers, Self::RoundWithoutRenewal,
+        Self::RoundWithoutMembers, Self::RoundWithoutRenewal, Self::LeaseEndsBeforePermits,
         Self::H1AckWithoutJoiner, Self::AckWithoutAll, Self::DuplicateCounted, Self::H2RepliesOutliveEpoch,
         Self::H3JoinerLeftOut, Self::H4StampsOnly, Self::ResyncSkipsAnEpoch, Self::H5StampNotStored,
         Self::H6AcksAcrossEpochs, Self::H7JoinerMovesWatermark, Self::H8WatermarkInRollForward,

@@ -91,6 +91,7 @@ impl HeadSequencer {
     /// Returns whether other peers may be reading under this peer's permits. It must then let its lease
     /// expire, instead of giving it up (`docs/internals/shared-volumes.md`, rule B20).
     pub fn has_permits(&self) -> bool {
+        mutant!(LeaseEndsBeforePermits => return false);
         let mut attachments = self.entries.values().filter_map(|entry| entry.shared.as_ref());
         self.inherits_permits || attachments.any(|shared| shared.attachment.has_permits())
     }

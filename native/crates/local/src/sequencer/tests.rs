@@ -213,3 +213,28 @@ fn a_new_process_waits_for_the_permits_of_its_predecessor() {
         enable(None);
     }
 }
+
+/// Returns whether a new process that shuts down keeps its lease before its predecessor's permits have ended,
+/// and after.
+fn leases_kept_by_successor() -> [bool; 2] {
+    let mut peer = Peer::new();
+    peer.grant();
+    peer.cluster.ok(Command::SetShared { volume: V, shared: true });
+    let timing = SequencerTiming::default();
+    let mut sequencer = HeadSequencer::new(Hex([2; 16]), timing);
+    [timing.permit_us / 2, timing.permit_us * 2].map(|now_us| {
+        let view = PeerView { me: Some(ME), state: Some(&peer.cluster.state), now_us };
+        for input in [Input::BeginShutdown, Input::Tick] {
+            sequencer.handle(view, input);
+        }
+        sequencer.has_permits()
+    })
+}
+
+#[test]
+fn a_shutdown_keeps_the_lease_only_while_permits_may_be_valid() {
+    assert_eq!(leases_kept_by_successor(), [true, false]);
+    enable(Some(Mutant::LeaseEndsBeforePermits));
+    assert!(!leases_kept_by_successor()[0], "the mutant is detected");
+    enable(None);
+}
