@@ -59,7 +59,8 @@ impl Ledger {
             self.writers.insert(value, attachment);
             self.unanswered.insert(op_id, value);
         }
-        if written_value(op).is_some() || matches!(op, ClientOp::Read { .. }) {
+        // Even a deposed head completes an empty read, which reveals nothing.
+        if written_value(op).is_some() || matches!(op, ClientOp::Read { len: 1.., .. }) {
             self.late.extend(self.completed.contains_key(&attachment).then_some(op_id));
         }
     }

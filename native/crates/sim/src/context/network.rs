@@ -23,6 +23,8 @@ pub struct Network {
     /// Directed links with extra latency, as (from, to) to (end time, extra latency) in
     /// microseconds.
     clogged: BTreeMap<(u64, u64), (u64, u64)>,
+    /// The time at which the last message arrives on each directed link, while the links keep their order.
+    last_arrivals_us: Option<BTreeMap<(u64, u64), u64>>,
     /// The pseudo peer number of the oracle, which follows the real peers.
     pub voters: u64,
     /// Until this time, all messages between metadata services are dropped.
@@ -35,6 +37,19 @@ pub struct Network {
 impl Network {
     pub fn new(plan: &Plan) -> Self {
         Self { voters: plan.peers, paths: Paths::new(plan), ..Self::default() }
+    }
+
+    /// Sets whether the messages between two metadata services arrive in order, as on one TCP connection.
+    pub fn keep_order(&mut self, is_kept: bool) {
+        self.last_arrivals_us = is_kept.then(BTreeMap::new);
+    }
+
+    /// Returns when a message between metadata services arrives, if it could do so at `earliest_us`.
+    pub fn arrival_us(&mut self, from: u64, to: u64, earliest_us: u64) -> u64 {
+        let Some(arrivals) = &mut self.last_arrivals_us else { return earliest_us };
+        let last_us = arrivals.entry((from, to)).or_default();
+        *last_us = earliest_us.max(*last_us + 1);
+        *last_us
     }
 
     pub fn block(&mut self, from: u64, to: u64) {

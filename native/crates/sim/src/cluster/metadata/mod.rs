@@ -336,6 +336,7 @@ fn send_message(peer: u64, to: PeerId, bytes: &[u8], cx: &mut Context) {
     let deliveries = 1 + u64::from(cx.rng.permille(cx.plan.duplicate_permille));
     for _ in 0..deliveries {
         let delay = cx.delay() + cx.clog(peer, to) + cx.net.long_message_delay_us(to, bytes);
+        let delay = cx.net.arrival_us(peer, to, cx.now_us + delay) - cx.now_us;
         let from = id_of(peer);
         let bytes = bytes.to_vec();
         cx.schedule_service_event(to, delay, ServiceEvent::Message { from, bytes });

@@ -40,7 +40,10 @@ impl Simulation {
         cx.is_in_trial = true;
         self.cluster.clients.is_paused = true;
         if cx.plan.moves_heads() && cx.plan.restricted.is_none() {
+            // After an overtaken message, a peer may learn of a commit only with the next heartbeat.
+            cx.net.keep_order(true);
             Trials { sim: self }.try_moves(cx);
+            cx.net.keep_order(false);
         }
         if cx.plan.reads_directly() {
             Trials { sim: self }.try_direct_reads(cx);
