@@ -287,7 +287,9 @@ fn merit_without(peers: &[u64], cx: &Context) -> (usize, usize, usize) {
         cx.committed.volumes.keys().any(|volume| cx.pg_of(*volume, 0).policy == record.pg.policy)
     };
     let records = cx.committed.records.values().filter(is_used);
-    let owners = cx.committed.volumes.values().filter_map(|volume| volume.owner);
+    // A head that moves may change sides before the leader chooses.
+    let staying = cx.committed.volumes.values().filter(|_| !cx.plan.moves_heads());
+    let owners = staying.filter_map(|volume| volume.owner);
     let writable = records.clone().filter(|record| is_writable_without(peers, record, cx));
     let is_kept = |disk| !peers.contains(&cx.plan.peer_of(disk));
     let readable = records.filter(|record| record.is_served_by(is_kept));

@@ -85,12 +85,15 @@ impl Trials<'_> {
         }
     }
 
-    /// Writes the block, and reads it until a read is direct. Returns false if the head has moved meanwhile.
+    /// Writes the block, and reads it until a read is direct. Returns false if the head has moved meanwhile,
+    /// or a late fence of the previous trial has ended the reader.
     fn warm_up(&mut self, stage: &Stage, cx: &mut Context) -> bool {
         self.access_at(stage.head, true, WARM_UP_US, cx);
         let before = cx.counts.direct_reads;
         let deadline_us = cx.now_us + WARM_UP_US;
-        while cx.is_running() && cx.endpoints.get(&stage.head).is_some_and(|one| one.head.is_some())
+        while cx.is_running()
+            && cx.endpoints.get(&stage.head).is_some_and(|one| one.head.is_some())
+            && cx.endpoints.contains_key(&stage.others[0])
         {
             if cx.counts.direct_reads > before {
                 return true;
