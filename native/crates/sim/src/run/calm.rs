@@ -168,6 +168,11 @@ fn has_quorum_without(isolated: &BTreeSet<u64>, cx: &Context) -> bool {
             && service.is_some_and(|one| !one.lost_log() && one.node().is_some())
     };
     let voters = cx.voters();
+    // After a start, an only voter waits for all peers with disks (`docs/internals/tie-breaker.md`, rule T11).
+    let may_wait = cx.plan.scenario.confirms_only_voter && voters.len() == 1;
+    if may_wait && cx.leader().is_none() && !isolated.is_empty() {
+        return false;
+    }
     voters.iter().filter(can_vote).count() * 2 > voters.len()
 }
 
