@@ -63,7 +63,7 @@ export async function hasOrphans(mountPoint: string): Promise<boolean> {
 /**
  * Returns the directory that holds the files of a volume. A new file system gets `data`, because
  * `lost+found` would make its root look used.
- * @param wasServed Whether the caller has served the volume before. Releases before 3.1 always
+ * @param wasServed Whether the caller has served the volume before. Releases before 4.0 always
  *   served `data`, and left no record.
  */
 export function chooseServedDir(root: RootContent, wasServed: boolean): ServedDir {

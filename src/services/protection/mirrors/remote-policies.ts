@@ -17,7 +17,7 @@ export function recordRemotePolicy(
   return remotePolicies.write(state, `${first}`, policy ?? defaults.policyName, first)
 }
 
-/** Returns the policy, or null if the other side or a release before 3.1 has created the mirror. */
+/** Returns the policy, or null if the other side or a release before 4.0 has created the mirror. */
 export function remotePolicyOf(state: ClusterState, { volumes }: MirrorRecord): string | null {
   return remotePolicies.get(state, `${volumes[0]}`) ?? null
 }
