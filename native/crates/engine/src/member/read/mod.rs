@@ -25,8 +25,9 @@ use super::state::shards::Overlay;
 use super::state::{Replica, Replicas, Volumes};
 use super::{ApprovedRead, ReadLayers, ReplyTo};
 
-/// The number of chunks that are scanned for one page of extents.
-const PAGE_CHUNKS: u32 = 16_384;
+/// The number of chunks that are scanned for one page of extents. A head lists all PGs at once, and the
+/// store holds an unfinished page of each, outside its budget.
+const PAGE_CHUNKS: u32 = 1024;
 
 /// The layer that a head reads, and the epochs under which it does.
 #[derive(Clone, Copy, Debug)]
