@@ -1912,7 +1912,7 @@ export type StoreStats = {
   index_misses: number
   /** The number of those reads whose checksums were not in memory. */
   checksum_misses: number
-  /** The memory budget with which this store would cache its whole index and all of its checksums. */
+  /** The peer's memory budget whose share would let this store cache its whole index and all checksums. */
   memory_for_all_metadata: number
   /** The number of unreadable index pages whose replicas have not been rebuilt yet. */
   lost_index_pages: number

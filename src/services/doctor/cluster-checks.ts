@@ -13,6 +13,8 @@ import { type Check, finding, ok } from './check.ts'
 
 /** The share of extra disk reads from which more memory is worth a note. */
 const notableMissShare = 0.1
+/** The wanted memory includes a margin, so a budget that is just below it is enough. */
+const notableGrowth = 1.05
 /** Fewer reads than this say nothing about the caches, which start empty. */
 const notableReads = 100_000
 
@@ -25,6 +27,8 @@ export interface ClusterFacts {
   memoryBytes: number
   /** The memory that their indexes may need when the disks are full. */
   memoryWantedBytes: number
+  /** The memory of the machine. */
+  machineBytes: number
   /** The figures of each store of this peer. */
   stores: readonly Partial<StoreStats>[]
   /** Maps the ID of each local file-backed disk to the device number of its file system. */
@@ -88,9 +92,9 @@ function checkCacheMisses({ memoryBytes, stores }: ClusterFacts): Check {
   const budget = `${formatSize(memoryBytes)} for disks`
   const reads = total('reads')
   const missShare = (total('index_misses') + total('checksum_misses')) / reads
-  const wanted = total('memory_for_all_metadata')
-  if (reads < notableReads || missShare < notableMissShare || wanted <= memoryBytes)
-    return ok('memory', budget)
+  const wanted = Math.max(...stores.map(stats => stats.memory_for_all_metadata ?? 0))
+  const isEnough = wanted <= memoryBytes * notableGrowth
+  if (reads < notableReads || missShare < notableMissShare || isEnough) return ok('memory', budget)
   return finding(
     'note',
     'memory',
@@ -101,7 +105,13 @@ function checkCacheMisses({ memoryBytes, stores }: ClusterFacts): Check {
 }
 
 function checkMemory(facts: ClusterFacts): Check {
-  const { memoryBytes, memoryWantedBytes: wanted } = facts
+  const { memoryBytes, machineBytes, memoryWantedBytes: wanted } = facts
+  if (memoryBytes > machineBytes) {
+    const message =
+      `the budget is ${formatSize(memoryBytes)}, but the machine has ${formatSize(machineBytes)}: ` +
+      'the kernel may kill the data process as its caches fill'
+    return finding('warn', 'memory', message, 'lower data.memory, and restart the daemon')
+  }
   if (wanted <= memoryBytes) return checkCacheMisses(facts)
   return finding(
     'warn',

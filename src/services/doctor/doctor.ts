@@ -2,6 +2,7 @@
 // and passes them to the pure check functions. The daemon calls `runDoctor`; the CLI calls
 // `runMachineChecks` if no daemon responds.
 
+import { totalmem } from 'node:os'
 import { type ShoalError, toShoalError } from '../../common/errors.ts'
 import { layersOf } from '../../common/os/device-stack.ts'
 import { exists } from '../../common/os/exists.ts'
@@ -122,6 +123,7 @@ async function runClusterChecks(init: DoctorInit, self: number): Promise<Check[]
     layers: (await Promise.all(responsive.map(disk => layersOf(disk.path)))).flat(),
     memoryBytes: data.budget.bytes ?? 0,
     memoryWantedBytes: data.budget.wanted_bytes ?? 0,
+    machineBytes: totalmem(),
     stores: disks.map(disk => disk.stats),
   }
   const dir = { path: init.dir, isEncrypted: await isOnDmCrypt(init.dir) }

@@ -85,6 +85,7 @@ const clusterFindings = (
     self: 1,
     memoryBytes: 2 ** 29,
     memoryWantedBytes: 2 ** 29,
+    machineBytes: 2 ** 34,
     stores: [],
     files: new Map(),
     exposedFiles: [],
@@ -125,15 +126,19 @@ doctor('says how many disk reads more memory would save', () => {
   const [note] = findings(busy, { ...busy, checksum_misses: 3e5 }, {})
   assert.equal(note!.result, 'note')
   assert.match(note!.message, '512MiB for disks: every 100 reads took 42 more disk reads')
-  assert.match(note!.next!, 'set data.memory to 2GiB')
+  assert.match(note!.next!, 'set data.memory to 1GiB')
   assert.equal(findings({ ...busy, checksum_misses: 5e4 }), [], 'the working set fits')
   assert.equal(findings({ ...busy, memory_for_all_metadata: 2 ** 28 }), [], 'everything fits')
+  const followed = { ...busy, memory_for_all_metadata: 2 ** 29 + 2 ** 20 }
+  assert.equal(findings(followed), [], 'the advice has been followed')
   assert.equal(findings({ ...busy, reads: 1000 }), [], 'the caches are still filling')
 })
 
 doctor('reports unsuitable memory budgets, disks and addresses', () => {
   const names = (checks: readonly { result: string; name: string }[]) =>
     checks.map(check => `${check.result} ${check.name}`)
+  const [large] = clusterFindings(noChange, { memoryBytes: 2 ** 40 })
+  assert.match(large!.message, 'the budget is 1TiB, but the machine has 16GiB')
   const [small] = clusterFindings(noChange, { memoryWantedBytes: 3 * 2 ** 30 })
   assert.match(small!.message, /512MiB, but full disks need 3GiB: .* reads get slower/)
   assert.match(small!.next!, '3GiB')

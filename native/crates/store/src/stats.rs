@@ -89,7 +89,7 @@ pub struct Stats {
     pub index_misses: u64,
     /// Reads whose checksums were not in memory.
     pub crc_misses: u64,
-    /// The memory budget with which the whole index and all checksums would be cached.
+    /// The memory besides the dirty blocks with which the whole index and all checksums would be cached.
     pub memory_for_all_metadata: u64,
     /// Key ranges that were lost with their index page, and whose PG is not rebuilt yet.
     pub lost_ranges: u64,

@@ -221,7 +221,7 @@ pub struct StoreStats {
     pub index_misses: u64,
     /// The number of those reads whose checksums were not in memory.
     pub checksum_misses: u64,
-    /// The memory budget with which this store would cache its whole index and all of its checksums.
+    /// The peer's memory budget whose share would let this store cache its whole index and all checksums.
     pub memory_for_all_metadata: u64,
     /// The number of unreadable index pages whose replicas have not been rebuilt yet.
     pub lost_index_pages: u64,

@@ -59,12 +59,12 @@ impl State {
         }
     }
 
-    /// Returns the budget with which the caches would hold the whole index and all checksums, if dirty
-    /// blocks take `dirty_bytes`.
-    pub fn memory_for_all_metadata(&self, dirty_bytes: u64) -> u64 {
+    /// Returns the memory besides the dirty blocks with which the caches would hold the whole index and
+    /// all checksums.
+    pub fn memory_for_all_metadata(&self) -> u64 {
         let index_cache = self.index.full_cache_bytes();
         let crc_cache = self.blocks_stored() / SLOT_CELLS * UNIT_BYTES;
-        Memory { index_cache, crc_cache, dirty: dirty_bytes, ..self.memory() }.total()
+        Memory { index_cache, crc_cache, dirty: 0, ..self.memory() }.total()
     }
 
     /// Caches the checksums of the slot of `cell`, from the verified current image of its page. It

@@ -294,7 +294,7 @@ impl Store {
             fenced: self.is_fenced(),
             reads: cx.reads.reads.load(Ordering::Relaxed),
             crc_misses: cx.reads.crc_misses.load(Ordering::Relaxed),
-            memory_for_all_metadata: state.memory_for_all_metadata(cx.budget.dirty_bytes),
+            memory_for_all_metadata: state.memory_for_all_metadata(),
             memory: state.memory(),
             ..self.cx.counters
         }

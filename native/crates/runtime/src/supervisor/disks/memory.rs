@@ -33,6 +33,9 @@ const GUARANTEED_DIVISOR: u64 = 4;
 /// The base size of an index, which gives each PG a few pages.
 const INDEX_BASE_BYTES: u64 = 8 << 20;
 
+/// The largest budget that [`enough_for`] returns, which is that of the setting.
+const SEARCHED_MIB_MAX: u64 = 1 << 20;
+
 /// The requests in flight may hold this fraction of the memory budget, in addition to it.
 const REQUESTS_DIVISOR: u64 = 16;
 /// What each client may always have in flight. It covers 256 requests of one block.
@@ -92,6 +95,27 @@ pub(super) fn divide(
     sizes.iter().map(|(disk, size)| (*disk, budget(disk, *size))).collect()
 }
 
+/// Returns the least memory, in whole MiB, of which [`divide`] leaves `metadata_bytes` to the metadata of
+/// `disk`. It allows for a sixteenth more, because the metadata grows between two checkpoints.
+pub(super) fn enough_for(
+    disk: DiskId,
+    metadata_bytes: u64,
+    sizes: &BTreeMap<DiskId, u64>,
+    rotating: &BTreeSet<DiskId>,
+) -> u64 {
+    let is_enough = |mib: u64| {
+        divide(mib << 20, sizes, rotating).get(&disk).is_none_or(|budget| {
+            budget.memory_bytes - budget.dirty_bytes >= metadata_bytes + metadata_bytes / 16
+        })
+    };
+    let (mut too_little, mut enough) = (0, SEARCHED_MIB_MAX);
+    while enough - too_little > 1 {
+        let middle = u64::midpoint(too_little, enough);
+        if is_enough(middle) { enough = middle } else { too_little = middle }
+    }
+    enough << 20
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -108,6 +132,19 @@ mod tests {
             assert_eq!(budgets.len(), disks.len());
             let sum: u64 = budgets.values().map(|budget| budget.memory_bytes).sum();
             assert!(sum <= 512 << 20 && (sum > 511 << 20 || disks.is_empty()), "{sum}");
+        }
+    }
+
+    #[test]
+    fn the_memory_for_one_disk_allows_for_the_shares_of_the_others() {
+        let wanted = 400 << 20;
+        for sizes in [vec![1 << 40], vec![1 << 40; 4], vec![1 << 40, 16 << 40]] {
+            let disks = (1..).map(DiskId).zip(sizes).collect();
+            let share_of =
+                |memory| metadata_bytes(&divide(memory, &disks, &BTreeSet::new())[&DiskId(1)]);
+            let memory = enough_for(DiskId(1), wanted, &disks, &BTreeSet::new());
+            assert!(share_of(memory) >= wanted, "{disks:?}");
+            assert!(share_of(memory - memory / 8) < wanted, "{disks:?}");
         }
     }
 

@@ -640,12 +640,22 @@ impl Stores {
 
     fn budgets(&self) -> BTreeMap<DiskId, Budget> {
         let sizes = self.disk_sizes();
+        memory::divide(self.peer_memory_bytes(&sizes), &sizes, &self.rotating_among(&sizes))
+    }
+
+    /// Returns the peer's budget with which the store of `disk` would have `metadata_bytes` for its metadata.
+    pub fn budget_for(&self, disk: DiskId, metadata_bytes: u64) -> u64 {
+        let sizes = self.disk_sizes();
+        memory::enough_for(disk, metadata_bytes, &sizes, &self.rotating_among(&sizes))
+    }
+
+    fn rotating_among(&self, sizes: &BTreeMap<DiskId, u64>) -> BTreeSet<DiskId> {
         let rotating = self.context.meta.read(|state| {
             let is_rotating =
                 |id: &DiskId| state.disks().get(id).is_some_and(|d| d.class == DiskClass::Hdd);
             sizes.keys().copied().filter(is_rotating).collect()
         });
-        memory::divide(self.peer_memory_bytes(&sizes), &sizes, &rotating.unwrap_or_default())
+        rotating.unwrap_or_default()
     }
 
     /// Returns the configured memory budget, or else the default for disks of these sizes.

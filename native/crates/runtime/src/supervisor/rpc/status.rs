@@ -70,7 +70,7 @@ impl<'a> Reporter<'a> {
                 backup_outgrown: self.disks.is_backup_outgrown(disk).then_some(true),
                 unverified: (standing == Some(Standing::Unverified)).then_some(true),
                 drive_removed: entry.is_drive_removed().then_some(true),
-                stats: report.as_ref().map(store_stats),
+                stats: report.as_ref().map(|one| store_stats(one, self.wanted_memory(disk, one))),
                 scrub: report.as_ref().and_then(scrub_progress),
                 scrubbed_ago_ms: self.integrity.scrubbed_ago_ms(disk),
                 checks: self.integrity.pending_checks(disk),
@@ -307,7 +307,7 @@ impl<'a> Reporter<'a> {
         for (disk, report) in self.query_stores(&[]) {
             store_metrics(&mut out, disk, &report);
             compression_metrics(&mut out, disk, &report.stats);
-            memory_metrics(&mut out, disk, &report.stats);
+            memory_metrics(&mut out, disk, &report.stats, self.wanted_memory(disk, &report));
         }
         for (disk, entry) in self.stores.iter() {
             let help = "1 if the store has failed.";
@@ -337,6 +337,10 @@ impl<'a> Reporter<'a> {
             (disk, report)
         };
         receive_in_time(self.stores.running().map(ask).collect()).collect()
+    }
+
+    fn wanted_memory(&self, disk: DiskId, report: &StoreReport) -> u64 {
+        self.stores.budget_for(disk, report.stats.memory_for_all_metadata)
     }
 }
 
@@ -381,7 +385,7 @@ fn scrub_progress(report: &StoreReport) -> Option<reply::ScrubProgress> {
     })
 }
 
-fn store_stats(report: &StoreReport) -> reply::StoreStats {
+fn store_stats(report: &StoreReport, wanted_memory: u64) -> reply::StoreStats {
     let stats = &report.stats;
     let memory = &stats.memory;
     reply::StoreStats {
@@ -402,7 +406,7 @@ fn store_stats(report: &StoreReport) -> reply::StoreStats {
         reads: stats.reads,
         index_misses: stats.index_misses,
         checksum_misses: stats.crc_misses,
-        memory_for_all_metadata: stats.memory_for_all_metadata,
+        memory_for_all_metadata: wanted_memory,
         lost_index_pages: stats.lost_ranges,
         discarded_bytes: stats.discarded_bytes,
         queued_ops: stats.queued_ops,
@@ -505,7 +509,7 @@ fn compression_metrics(out: &mut Exposition, disk: DiskId, stats: &shoal_store::
     out.add("shoal_store_pack_written_bytes_total", "Bytes that replaced them.", &labels, written);
 }
 
-fn memory_metrics(out: &mut Exposition, disk: DiskId, stats: &shoal_store::Stats) {
+fn memory_metrics(out: &mut Exposition, disk: DiskId, stats: &shoal_store::Stats, wanted: u64) {
     let labels = format!("disk=\"{}\"", disk.0);
     let figures = [
         ("shoal_store_reads_total", "Reads of blocks.", stats.reads),
@@ -522,8 +526,8 @@ fn memory_metrics(out: &mut Exposition, disk: DiskId, stats: &shoal_store::Stats
         ("shoal_store_memory_bytes", "Memory in use.", stats.memory.total()),
         (
             "shoal_store_memory_wanted_bytes",
-            "Memory that would cache the whole index and all checksums.",
-            stats.memory_for_all_metadata,
+            "The value of data.memory with which this disk would cache all of its metadata.",
+            wanted,
         ),
     ];
     for (name, help, value) in figures {
