@@ -269,23 +269,11 @@ function readValue(origin: string, name: ConfigKeyName, raw: unknown): unknown {
         throw fail(`expected one of ${key.choices.join(', ')}`)
       return raw
     case 'count':
-      return checkRange(raw, raw, key.min, key.max, fail)
+      return checkRange(raw, raw, key, Number, fail)
     case 'size':
-      return checkRange(
-        raw,
-        parseQuantity(raw, parseSize, fail),
-        parseSize(key.min),
-        parseSize(key.max),
-        fail,
-      )
+      return checkRange(raw, parseQuantity(raw, parseSize, fail), key, parseSize, fail)
     case 'duration':
-      return checkRange(
-        raw,
-        parseQuantity(raw, parseDuration, fail),
-        parseDuration(key.min),
-        parseDuration(key.max),
-        fail,
-      )
+      return checkRange(raw, parseQuantity(raw, parseDuration, fail), key, parseDuration, fail)
   }
 }
 
@@ -317,8 +305,16 @@ function parseQuantity(raw: unknown, parseText: (text: string) => number, fail: 
   }
 }
 
-function checkRange(raw: unknown, value: unknown, min: number, max: number, fail: Fail): number {
+/** `parse` converts the limits, which the message shows as a user would write them. */
+function checkRange<Limit>(
+  raw: unknown,
+  value: unknown,
+  { min, max }: { min: Limit; max: Limit },
+  parse: (limit: Limit) => number,
+  fail: Fail,
+): number {
   if (typeof value !== 'number' || !Number.isSafeInteger(value)) throw fail('expected an integer')
-  if (value < min || value > max) throw fail(`${String(raw)} is not between ${min} and ${max}`)
+  if (value < parse(min) || value > parse(max))
+    throw fail(`${String(raw)} is not between ${min} and ${max}`)
   return value
 }

@@ -139,9 +139,11 @@ async function awaitExit(
   )
 }
 
+/** Returns the last line of a log. If that is the advice of an error, it returns the line with the cause. */
 function lastLine(path: string): string | null {
   try {
-    return readFileSync(path, 'utf8').trimEnd().split('\n').at(-1) || null
+    const lines = readFileSync(path, 'utf8').trimEnd().split('\n')
+    return lines.findLast(line => !line.startsWith('next:'))?.replace(/^why: +/, '') || null
   } catch {
     return null
   }

@@ -56,6 +56,8 @@ config('rejects an unknown key and suggests the closest one', () => {
     'did you mean "data.io_threads"?',
   )
   assert.match(failure({ file: file('[daat]\nmemory = "1GiB"\n') }).next ?? '', 'data.memory')
+  const tooSmall = failure({ file: file('[data]\nmemory = "63MiB"\n') })
+  assert.is(tooSmall.why, '63MiB is not between 64MiB and 1TiB')
   const top = failure({ file: file('memory = "1GiB"\n') })
   assert.match(top.message, 'unknown setting "memory"')
   assert.match(top.next ?? '', 'data.memory')
