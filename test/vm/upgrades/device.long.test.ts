@@ -1,11 +1,11 @@
-// Upgrades the peer of a ublk device from release 2.0, under verified I/O (scripts/shoal-upgrade.sh).
+// Upgrades the peer of a ublk device from release 3.0, under verified I/O (scripts/shoal-upgrade.sh).
 import { suite } from 'uvu'
 import { newestLevel, previousRelease } from '../../helpers/cluster/versions.ts'
 import { preparePackages, requireGuest, runInGuest } from '../guest.ts'
 import { makeProgram } from '../program.ts'
 
 requireGuest()
-const test = suite('an upgrade from release 2.0 under a block device')
+const test = suite('an upgrade from release 3.0 under a block device')
 test('a ublk device survives the upgrade, the return and the new level', () => {
   preparePackages('curl')
   const { dir, level } = previousRelease()

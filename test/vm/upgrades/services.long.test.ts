@@ -27,7 +27,7 @@ async function serveOn(rig: Rig, node: GuestNode): Promise<void> {
 }
 
 requireGuest()
-const test = suite('an upgrade from release 2.0 under shares and an NVMe export')
+const test = suite('an upgrade from release 3.0 under shares and an NVMe export')
 const [release, current, rig] = [previousRelease(), makeProgram(), new Rig()]
 const upgrade = async (node: GuestNode) => {
   await rig.shoal(`peer ok-to-stop ${node.name} --restart`)

@@ -1,4 +1,4 @@
-// Upgrades release 2.0 while a Linux guest verifies a vhost-user disk.
+// Upgrades release 3.0 while a Linux guest verifies a vhost-user disk.
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -11,7 +11,7 @@ import { requireGuest } from '../guest.ts'
 import { VhostGuest } from '../vhost-guest.ts'
 
 requireGuest()
-const test = suite('an upgrade from release 2.0 under a vhost-user guest')
+const test = suite('an upgrade from release 3.0 under a vhost-user guest')
 const demo = new UpgradedCluster(previousRelease())
 let guest: VhostGuest
 
@@ -49,7 +49,7 @@ test.after(async () => {
   await demo.down()
 })
 
-test("the guest's peer is upgraded, returns to release 2.0, and is upgraded again", async () => {
+test("the guest's peer is upgraded, returns to release 3.0, and is upgraded again", async () => {
   for (const version of [packageRoot, demo.release.dir, packageRoot])
     await restartWith('p1', version)
 })
