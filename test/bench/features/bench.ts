@@ -7,6 +7,7 @@ import { Site } from '../../helpers/cluster/site.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { readThreads } from '../against/threads.ts'
 import { clusterCpuSeconds, readCosts } from '../io/costs.ts'
+import { startOnSparseDisks } from '../sparse-disks.ts'
 
 /** What one row has cost in one run. */
 export interface Cost {
@@ -32,9 +33,13 @@ export interface Conditions {
   /** The duration of each load. */
   seconds: number
   rows: RegExp
+  /** Whether the disks already hold a volume of `fullGiB`, which the rows use where they can. */
+  hasFullDisks: boolean
 }
 
 export const [MiB, GiB] = [2 ** 20, 2 ** 30]
+/** The data on a full disk. The least memory that a peer accepts is the default share of that much. */
+export const fullGiB = 128
 /** The other threads of a data process renew leases and answer the benchmark's own queries. */
 const dataPath = /^(io|link|store)/
 const ticksPerSecond = 100
@@ -54,7 +59,8 @@ export class Bench {
   /** Runs a scenario on a new cluster of three peers. */
   async run(scenario: Scenario): Promise<Cost[]> {
     try {
-      await this.#start(this.site, 3)
+      if (this.conditions.hasFullDisks) await startOnSparseDisks(this.site, 3, fullGiB)
+      else await this.#start(this.site, 3)
       await scenario.run(this)
       return this.costs.filter(cost => this.wants(cost.row))
     } finally {
@@ -79,7 +85,11 @@ export class Bench {
     return (await exportAt(this.site.api, volume, { limitMs: hangGuardMs })).uri
   }
 
-  /** Runs fio through NBD on the whole volume, unless `job` has another size. */
+  async sizeOf(name: string): Promise<number> {
+    return (await this.site.api.call('volume.show', { params: { name } })).size
+  }
+
+  /** Runs fio through NBD on the first `conditions.bytes` of a volume, unless `job` has another size. */
   async fio(uri: string, job: string): Promise<void> {
     const target = ['--ioengine=nbd', `--uri=${uri}`, `--size=${this.conditions.bytes}`]
     await tool('fio', '--name=job', ...target, ...job.split(' '))
@@ -104,6 +114,12 @@ export class Bench {
   async task(row: string, action: () => Promise<unknown>): Promise<void> {
     const { dataSeconds } = await this.#measure(action)
     this.costs.push({ row, unit: 's', time: dataSeconds, written: null })
+  }
+
+  /** Measures an operation whose cost should not depend on the data, as `operation` does. */
+  async step(row: string, action: () => Promise<unknown>): Promise<void> {
+    const { dataSeconds, otherSeconds } = await this.#measure(action)
+    this.costs.push({ row, unit: 's', time: dataSeconds + otherSeconds, written: null })
   }
 
   /** Measures an operation on `bytes` of data, including the control processes and the commands. */

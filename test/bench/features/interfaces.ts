@@ -19,10 +19,18 @@ export type Client = (load: Load) => Promise<number>
 type Connect = (bench: Bench, volume: string, peer: string) => Promise<Client>
 
 const trialRequests = 200
+/** The longest step of `qemu-img bench`. */
+const stepBytesMax = 2 ** 31
 
-function fioClient(bench: Bench, target: string[], fio: [string, ...string[]] = ['fio']): Client {
-  const { seconds, bytes } = bench.conditions
+function fioClient(
+  bench: Bench,
+  volume: string,
+  target: string[],
+  fio: [string, ...string[]] = ['fio'],
+): Client {
+  const { seconds } = bench.conditions
   return async load => {
+    const bytes = await bench.sizeOf(volume)
     // An unaligned load starts within the first block, and must not pass the end.
     const job = fioJob(load, seconds, load.more ? bytes - load.blockBytes : bytes)
     return parseFio(await tool(...fio, ...job, ...target, ...(load.more ?? [])), load).ops
@@ -44,9 +52,10 @@ async function connectIscsi(bench: Bench, name: string, isAtHead: boolean): Prom
     return paths.some(one => one.state === 'optimized')
   })
   const { uri } = paths.find(one => (one.state === 'optimized') === isAtHead)!
+  const bytes = await bench.sizeOf(name)
   return async load => {
     // An odd number of requests near the golden ratio of the size visits all blocks, and scatters them.
-    const scatter = Math.round((conditions.bytes / load.blockBytes) * 0.618) | 1
+    const scatter = Math.round((Math.min(bytes, stepBytesMax) / load.blockBytes) * 0.618) | 1
     const step = load.blockBytes * (load.rw.startsWith('rand') ? scatter : 1)
     const rate = await runQemuBench(uri, load, trialRequests, step)
     const count = Math.ceil(rate * conditions.seconds)
@@ -57,17 +66,20 @@ async function connectIscsi(bench: Bench, name: string, isAtHead: boolean): Prom
 
 export const interfaces: Record<string, Connect> = {
   NBD: async (bench, volume, peer) =>
-    fioClient(bench, ['--ioengine=nbd', `--uri=${await exportAs(bench, volume, peer, '--nbd')}`]),
+    fioClient(bench, volume, [
+      '--ioengine=nbd',
+      `--uri=${await exportAs(bench, volume, peer, '--nbd')}`,
+    ]),
   ublk: async (bench, volume, peer) => {
     const attach = ['attach', volume, '--via', 'ublk', '--no-probe']
     const { device } = await bench.site.json<Reply<'device.attach'>>(peer, ...attach)
     const file = [`--filename=${device}`, '--allow_file_create=0', '--direct=1']
-    return fioClient(bench, ['--ioengine=io_uring', ...file])
+    return fioClient(bench, volume, ['--ioengine=io_uring', ...file])
   },
   'vhost-user': async (bench, volume, peer) => {
     const engine = ['--ioengine=libblkio', '--libblkio_driver=virtio-blk-vhost-user', '--thread']
     const path = await exportAs(bench, volume, peer, '--vhost-user')
-    return fioClient(bench, [...engine, `--libblkio_path=${path}`], blkioFio())
+    return fioClient(bench, volume, [...engine, `--libblkio_path=${path}`], blkioFio())
   },
   iSCSI: (bench, volume) => connectIscsi(bench, volume, true),
   'iSCSI at another gateway': (bench, volume) => connectIscsi(bench, volume, false),

@@ -10,9 +10,10 @@ import { packageRoot, programVersion } from '../../../src/common/version.ts'
 import { buildRevision, resolveCommit } from '../against/revision.ts'
 import { blkioFio } from '../blkio-fio.ts'
 import { withSection } from '../io/page.ts'
-import { Bench, type Cost, MiB, type Scenario } from './bench.ts'
+import { dataPerMemoryByte } from '../small-budget.ts'
+import { Bench, type Cost, fullGiB, GiB, MiB, type Scenario } from './bench.ts'
 import { interfaces, obstacleTo } from './interfaces.ts'
-import { operationScenarios } from './operations.ts'
+import { fullVolumeScenarios, operationScenarios } from './operations.ts'
 import { requestScenarios } from './requests.ts'
 import { renderTable, type Sample } from './table.ts'
 
@@ -20,6 +21,7 @@ const heading = '### The table of features'
 const usage = `usage: npm run bench -- --part features [OPTION...]
   --rows PATTERN   measure only the rows that this regular expression matches
   --crossed        measure every kind of volume through every interface, and not only through NBD
+  --full-disks     start with disks that hold a volume of ${fullGiB} GiB, and with the default memory for that
   --sizes A,B      the sizes of the volumes, in multiples of 16MiB (default: 64MiB,512MiB)
   --rounds N       the number of runs whose median is taken (default: 3)
   --seconds N      the duration of each load (default: 2)
@@ -34,6 +36,7 @@ function readOptions() {
   const { values } = parseArgs({
     options: {
       ...{ part: text, against: text, 'build-dir': text, crossed: flag, json: flag, doc: flag },
+      'full-disks': flag,
       rows: { ...text, default: '' },
       sizes: { ...text, default: '64MiB,512MiB' },
       rounds: { ...text, default: '3' },
@@ -50,8 +53,9 @@ function readOptions() {
   const sizes = values.sizes.split(',').map(size => parseSize(size))
   if (sizes.some(bytes => bytes === 0 || bytes % (16 * MiB) !== 0)) throw invalid('sizes')
   if (!['disk', 'tmpfs'].includes(values.medium)) throw invalid('medium')
+  if (values['full-disks'] && values.doc) throw new Error('--doc is for the ordinary table')
   const rows = new RegExp(values.rows)
-  const scenarios = selectScenarios(rows, values.crossed)
+  const scenarios = selectScenarios(rows, values.crossed, values['full-disks'])
   if (scenarios.length === 0) throw new Error(`no row matches ${values.rows}`)
   const commit = values.against === undefined ? null : resolveCommit(values.against)
   const [rounds, seconds] = [count('rounds'), count('seconds')]
@@ -60,19 +64,20 @@ function readOptions() {
 
 type Options = ReturnType<typeof readOptions>
 
-function selectScenarios(rows: RegExp, isCrossed: boolean): Scenario[] {
+function selectScenarios(rows: RegExp, isCrossed: boolean, hasFullDisks: boolean): Scenario[] {
   const vias = Object.keys(interfaces).filter(via => {
     const obstacle = obstacleTo(via)
     if (obstacle) console.error(`${via} is not measured: ${obstacle}`)
     return !obstacle
   })
   const all = [...requestScenarios(vias, isCrossed), ...operationScenarios]
+  if (hasFullDisks) all.push(...fullVolumeScenarios)
   return all.filter(scenario => scenario.rows.some(row => rows.test(row)))
 }
 
 /** `roots` are the checkouts of the current build and, optionally, of the baseline. */
 async function measure(roots: string[], options: Options): Promise<Sample[]> {
-  const { scenarios, sizes, rounds, seconds, rows } = options
+  const { scenarios, sizes, rounds, seconds, rows, 'full-disks': hasFullDisks } = options
   const samples: Sample[] = []
   for (const scenario of scenarios) {
     for (const bytes of sizes) {
@@ -81,7 +86,8 @@ async function measure(roots: string[], options: Options): Promise<Sample[]> {
         // The order alternates, so that a drift of the machine's speed favours neither build.
         for (const root of round % 2 === 0 ? roots : roots.toReversed()) {
           const program = join(root, 'bin/shoal')
-          costs.set(root, await new Bench({ program, bytes, seconds, rows }).run(scenario))
+          const bench = new Bench({ program, bytes, seconds, rows, hasFullDisks })
+          costs.set(root, await bench.run(scenario))
         }
         const [current, baseline] = roots.map(root => costs.get(root)!)
         for (const [index, cost] of current!.entries()) {
@@ -128,7 +134,8 @@ const temporaryDir = tmpdir()
 if (options.medium === 'tmpfs') process.env.TMPDIR = '/dev/shm'
 // Polling would count waiting as work. The memory is the default of a peer, which the demo lowers.
 process.env[envName('data.poll_us')] = '0'
-process.env[envName('data.memory')] = '512MiB'
+const memoryBytes = options['full-disks'] ? (fullGiB * GiB) / dataPerMemoryByte : 512 * MiB
+process.env[envName('data.memory')] = `${memoryBytes}`
 process.env[envName('reconcile.resync_backoff_max')] = '0s'
 // The first call builds fio, and blocks for so long that a cluster would close its connections.
 if (options.scenarios.some(({ rows }) => rows[0]!.includes('vhost-user'))) blkioFio()

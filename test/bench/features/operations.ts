@@ -4,12 +4,14 @@ import { join } from 'node:path'
 import { poll } from '../../../src/common/clock.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { addPlainTarget } from '../../helpers/cluster/plain-target.ts'
-import { type Bench, GiB, type Scenario } from './bench.ts'
+import { fullVolume, waitForRedundancy } from '../sparse-disks.ts'
+import { type Bench, fullGiB, GiB, type Scenario } from './bench.ts'
 
 const limitMs = 3_600_000
 const pollMs = 250
 const sparseGiB = 256
 const sparseBlocks = 2_000
+const scatteredBlocks = 20_000
 
 /** Creates the volume "v" from the file "image", which has this machine's programs and libraries. */
 async function withFiles(bench: Bench): Promise<{ uri: string; image: string }> {
@@ -46,6 +48,13 @@ async function deleteSnapshot({ site }: Bench, name: string): Promise<void> {
     body: { snapshots: [name], force: false, dry_run: false },
   })
   await waitFor('the merge', async () => (await site.api.call('task.list')).length === 0)
+}
+
+/** Overwrites `scatteredBlocks` blocks anywhere in the volume that fills the disks. */
+function scatter(bench: Bench): Promise<void> {
+  const extent = `--size=${fullGiB * GiB} --io_size=${scatteredBlocks * 4096} --norandommap`
+  const job = `--rw=randwrite --bs=4k --iodepth=32 --randrepeat=0 ${extent}`
+  return bench.site.withExport(fullVolume, uri => bench.fio(uri, job))
 }
 
 /** Returns a scenario whose steps refer to their rows by key. */
@@ -142,7 +151,52 @@ export const operationScenarios: Scenario[] = [
     await bench.fill(uri)
     await bench.operation(rows.resync, async () => {
       await site.act('start', 'p3')
-      await site.waitHealthy(limitMs)
+      await waitForRedundancy(site)
     })
   }),
+]
+
+/** The operations on the volume that fills the disks. None of them has to read its data. */
+export const fullVolumeScenarios: Scenario[] = [
+  scenario(
+    {
+      status: 'full volume: block status',
+      snapshot: 'full volume: snapshot',
+      send: 'full volume: incremental send of 20,000 blocks',
+      usage: 'full volume: list with the usage',
+      merge: 'full volume: deletion of a snapshot with 20,000 changed blocks',
+      resync: 'full volume: resync of 20,000 blocks',
+      discard: 'full volume: discard of an eighth',
+      purge: 'full volume: purge',
+    },
+    async (bench, rows) => {
+      const { site } = bench
+      await site.withExport(fullVolume, uri =>
+        bench.step(rows.status, () => tool('nbdinfo', '--map', '--totals', uri)),
+      )
+      await bench.step(rows.snapshot, () => site.run(`snapshot create ${fullVolume}@one`))
+      await scatter(bench)
+      await site.run(`snapshot create ${fullVolume}@two`)
+      const send = `snapshot send ${fullVolume}@two --from one >${join(site.dir, 'stream')}`
+      await bench.step(rows.send, () => shell(bench, send))
+      await bench.step(rows.usage, () => site.run('volume list'))
+      await bench.step(rows.merge, () => deleteSnapshot(bench, `${fullVolume}@one`))
+      await deleteSnapshot(bench, `${fullVolume}@two`)
+      await site.act('stop', 'p3')
+      await scatter(bench)
+      await bench.step(rows.resync, async () => {
+        await site.act('start', 'p3')
+        await waitForRedundancy(site)
+      })
+      await site.withExport(fullVolume, uri =>
+        bench.step(rows.discard, () => discard(uri, (fullGiB * GiB) / 8)),
+      )
+      await bench.step(rows.purge, async () => {
+        await site.run(`volume delete ${fullVolume} --purge --confirm ${fullVolume}`)
+        await waitFor('the free space', async () =>
+          (await site.api.call('disk.list')).every(({ used }) => used === 0),
+        )
+      })
+    },
+  ),
 ]

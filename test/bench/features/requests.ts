@@ -1,5 +1,6 @@
 // The rows of the table of features that measure requests: each kind of volume through an interface.
 import { join } from 'node:path'
+import { fullVolume } from '../sparse-disks.ts'
 import { type Bench, MiB, type Scenario } from './bench.ts'
 import { interfaces, type Load } from './interfaces.ts'
 
@@ -24,7 +25,9 @@ const sequentialLoads: Load[] = [
 
 const snapshotCount = 30
 
+/** Creates a volume with data. On full disks, a plain one exists already. */
 async function filled(bench: Bench, ...flags: string[]) {
+  if (bench.conditions.hasFullDisks && flags.length === 0) return { volume: fullVolume }
   await bench.site.run([`volume create v --size ${bench.conditions.bytes}`, ...flags].join(' '))
   await bench.site.withExport('v', uri => bench.fill(uri))
   return { volume: 'v' }
@@ -49,7 +52,7 @@ function degraded(prepare: Prepare): Prepare {
   return async bench => {
     const prepared = await prepare(bench)
     await bench.site.act('stop', 'p3')
-    await bench.site.withExport('v', uri => bench.fill(uri))
+    await bench.site.withExport(prepared.volume, uri => bench.fill(uri))
     return prepared
   }
 }
@@ -57,15 +60,16 @@ function degraded(prepare: Prepare): Prepare {
 const kinds: Record<string, Prepare> = {
   plain: filled,
   '30 snapshots': async bench => {
-    await filled(bench)
-    await bench.site.withExport('v', async uri => {
+    const { volume } = await filled(bench)
+    const size = `--size=${await bench.sizeOf(volume)} --norandommap`
+    await bench.site.withExport(volume, async uri => {
       for (let index = 0; index < snapshotCount; index++) {
-        await bench.site.run(`snapshot create v@s${index}`)
+        await bench.site.run(`snapshot create ${volume}@s${index}`)
         const changed = `--io_size=${bench.conditions.bytes / 128} --randseed=${index}`
-        await bench.fio(uri, `--rw=randwrite --bs=4k --iodepth=32 ${changed}`)
+        await bench.fio(uri, `--rw=randwrite --bs=4k --iodepth=32 ${size} ${changed}`)
       }
     })
-    return { volume: 'v' }
+    return { volume }
   },
   clone: bench => cloned(bench, 1),
   'clone with four ancestors': bench => cloned(bench, 4),
@@ -83,9 +87,10 @@ const kinds: Record<string, Prepare> = {
   degraded: degraded(filled),
   'degraded 2+1': degraded(coded),
   'shared, without the head': async bench => {
-    await filled(bench, '--shared')
-    await bench.export('v')
-    return { volume: 'v', peer: 'p2' }
+    const { volume } = await filled(bench)
+    await bench.site.run(`volume set ${volume} --shared`)
+    await bench.export(volume)
+    return { volume, peer: 'p2' }
   },
 }
 
