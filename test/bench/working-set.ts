@@ -16,7 +16,7 @@ import { hangGuardMs } from '../helpers/hang-guard.ts'
 import { clusterCpuSeconds, dataMemoryPeak } from './io/costs.ts'
 import { parseFio, type Shape } from './io/fio-result.ts'
 import { dataPerMemoryByte, useSmallBudget } from './small-budget.ts'
-import { startOnSparseDisks } from './sparse-disks.ts'
+import { fullVolume, startOnSparseDisks } from './sparse-disks.ts'
 
 const GiB = 2 ** 30
 /** The room for the logs and the pages of a small store, in GiB. */
@@ -47,13 +47,13 @@ if (bavail * bsize < neededBytes)
 
 const targetOf = (uri: string) => ['--name=job', '--ioengine=nbd', `--uri=${uri}`]
 const exportVolume = async (site: Site) =>
-  (await exportAt(site.api, 'v', { limitMs: hangGuardMs })).uri
+  (await exportAt(site.api, fullVolume, { limitMs: hangGuardMs })).uri
 
 /** Starts the peer, and writes the whole volume. Returns its URI. */
 async function startFilled(site: Site): Promise<string> {
   useSmallBudget((gib * GiB) / dataPerMemoryByte)
   await site.up('--peers', '1', '--disk-size', `${gib + spareGib}GiB`, '--no-volume')
-  await createVolume(site.api, 'v', gib * GiB)
+  await createVolume(site.api, fullVolume, gib * GiB)
   const uri = await exportVolume(site)
   for (let at = 0; at < gib; at++) {
     const extent = [`--offset=${at * GiB}`, `--size=${GiB}`]
@@ -79,9 +79,10 @@ async function readCounters(site: Site) {
   }
 }
 
-/** Runs `count` requests at QD 32, and waits for their last fold. */
+/** Runs `count` requests at QD 32, and waits for their last fold. Writes repeat their offsets in each run. */
 async function run(site: Site, uri: string, rw: Shape['rw'], withinGib: number, count: number) {
-  const job = `--rw=${rw} --bs=4k --iodepth=32 --norandommap --randrepeat=0 --output-format=json`
+  const order = `--norandommap --randrepeat=${rw === 'randwrite' ? 1 : 0}`
+  const job = `--rw=${rw} --bs=4k --iodepth=32 ${order} --output-format=json`
   const extent = [`--size=${withinGib * GiB}`, `--io_size=${Math.ceil(count) * 4096}`]
   // `tool` would end a long run.
   const { stdout } = await promisify(execFile)('fio', [
@@ -120,7 +121,8 @@ try {
     await run(site, uri, 'randread', withinGib, writes / 4)
     await measure(site, uri, 'randread', withinGib, writes / 4)
   }
-  // The file system allocates the data log in this run.
+  // The file system allocates the data log and the blocks in these runs, which a real disk does not do.
+  if (values.sparse) await run(site, uri, 'randwrite', gib, writes)
   await run(site, uri, 'randwrite', 1, writes / 4)
   // The long run lies between two others, because the speed of a machine drifts.
   await measure(site, uri, 'randwrite', 1, writes / 4)
