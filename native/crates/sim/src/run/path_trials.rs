@@ -144,11 +144,14 @@ impl Simulation {
             cx.note(|| format!("the leadership is transferred to {to}"));
             self.cluster.drive(leader, cx, |service, now| service.transfer_leadership(to, now));
         }
+        // While the writes of a shared volume wait for a forwarder, no head asks the leader to choose.
+        let is_open = merits[0] == merits[1] && !is_excluded(losers[0], cx);
+        let possible = if is_open { vec![losers, &sides[1 - at]] } else { vec![losers] };
         self.watch(STABLE_US, cx, |_, cx| {
             baseline.observe(cx);
-            if !baseline.has_evicted_only(losers) {
+            let Some(losers) = possible.iter().find(|side| baseline.has_evicted_only(side)) else {
                 return Some(format!("{:?} were evicted, on both of {sides:?}", baseline.evicted));
-            }
+            };
             find_needless_join(losers, cx)
         });
         // The clients of a volume all end up waiting for any PG or forwarder that is blocked.
@@ -287,13 +290,17 @@ fn merit_without(peers: &[u64], cx: &Context) -> (usize, usize, usize) {
         cx.committed.volumes.keys().any(|volume| cx.pg_of(*volume, 0).policy == record.pg.policy)
     };
     let records = cx.committed.records.values().filter(is_used);
+    let owners = cx.committed.volumes.values().filter_map(|volume| volume.owner);
     // A head that moves may change sides before the leader chooses.
-    let staying = cx.committed.volumes.values().filter(|_| !cx.plan.moves_heads());
-    let owners = staying.filter_map(|volume| volume.owner);
+    let heads = if cx.plan.moves_heads() {
+        0
+    } else {
+        owners.filter(|(peer, _)| !peers.contains(peer)).count()
+    };
     let writable = records.clone().filter(|record| is_writable_without(peers, record, cx));
     let is_kept = |disk| !peers.contains(&cx.plan.peer_of(disk));
     let readable = records.filter(|record| record.is_served_by(is_kept));
-    (writable.count(), readable.count(), owners.filter(|(peer, _)| !peers.contains(peer)).count())
+    (writable.count(), readable.count(), heads)
 }
 
 pub(super) fn is_excluded(peer: u64, cx: &Context) -> bool {
