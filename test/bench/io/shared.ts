@@ -343,7 +343,8 @@ export function withSharedSection(page: string, rows: SharedRow[]): string {
 The loads come from fio over NBD, on one peer at a time. A time is the processor time of one request
 in the I/O, link and store threads of all peers. The peers set \`data.trust_clock\`, unless the row says otherwise.
 A wait or a stall is the slowest write of the other peers, which write a new region every 50 ms.
-Each figure is of the current release on ${cpus()[0]?.model}, and the median of ${rounds} rounds, or of ${detaches} for a detach.
+Each figure is of the current release on ${cpus()[0]?.model},
+and the median of ${rounds} rounds, or of ${detaches} for a detach.
 
 | | measured | from | aim |
 |---|--:|--:|---|
