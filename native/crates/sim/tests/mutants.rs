@@ -198,12 +198,6 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
         "snapshots,paths,lifecycle,aimed-losses,cache,passing-faults,partial-passes,read-leases,store-upgrade",
         9_361_144,
     ),
-    // This needs an audit just after a resync.
-    (
-        Mutant::SettleAwaitsView,
-        "compression,liveness,paths,audits,batches,aimed-losses,passing-faults,partial-passes,store-upgrade",
-        9_310_043,
-    ),
     // These need a restricted client.
     (Mutant::ProxyNeverMoves, "shared,restricted,calm", 28),
     (Mutant::WithdrawalWithoutFence, "shared,restricted", 0),
@@ -238,11 +232,6 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
         Mutant::ZoneExcludedWithoutMajority,
         "plain,calm,liveness,sites,lifecycle,batches,aimed-losses,cache,read-leases,store-upgrade,restricted",
         9_320_135,
-    ),
-    (
-        Mutant::DeletedShardsReturned,
-        "compression,paths,audits,aimed-losses,passing-faults,partial-passes,read-leases,store-upgrade,restricted",
-        9_320_295,
     ),
     // These need a salvage, a silent loss of writes, or a corrupt last write.
     (
@@ -305,7 +294,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     // These need the trials of a shared volume.
     (Mutant::SuccessorNotAwaited, "shared,moving-heads", 0),
     (Mutant::MoveWithoutAgreement, "shared,moving-heads", 2),
-    (Mutant::MoveWithoutBackoff, "shared,moving-heads", 6),
+    (Mutant::MoveWithoutBackoff, "shared,moving-heads", 10),
     (Mutant::RecallNotAwaited, "shared,direct-reads", 0),
     (Mutant::RecalledReadReturned, "shared,direct-reads", 4),
     (Mutant::OwnWriteReadDirectly, "shared,direct-reads", 6),
@@ -440,6 +429,8 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::PermitBeforeTakeover,
     Mutant::InheritedPermitsIgnored,
     Mutant::LeaseEndsBeforePermits,
+    Mutant::SettleAwaitsView,
+    Mutant::DeletedShardsReturned,
     Mutant::VouchOverridesStorage,
     Mutant::OutdatedPeerVouched,
     Mutant::DisputedBlockServed,

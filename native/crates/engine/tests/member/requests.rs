@@ -302,3 +302,27 @@ fn extents_are_checked_like_reads_and_cover_one_layer() {
     harness.store(Ok(StoreReply::Changed { entries, more: true }));
     assert_eq!(harness.replies.pop(), Some(Reply::Extents { extents: vec![6], after: None }));
 }
+
+/// Returns whether a member that joins at the epoch 8 stores the watermark of a head at `pg_epoch`.
+fn joiner_settles_at(pg_epoch: u32) -> bool {
+    let mut harness = Harness::new(true);
+    harness.join(8, false);
+    let watermark = Version::new(3, 20);
+    let pgs = vec![(PG, PgEpoch(pg_epoch), watermark)];
+    harness.request(Request::Settle { volume: V, head_epoch: HeadEpoch(3), pgs });
+    harness.ops.iter().any(
+        |(_, op)| matches!(op, StoreOp::Raise(raise) if raise.watermarks == [(V, PG, watermark)]),
+    )
+}
+
+#[test]
+fn a_later_epoch_lets_a_joiner_settle_before_its_view_arrives() {
+    assert_eq!([8, 9].map(joiner_settles_at), [false, true]);
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn a_joiner_that_settles_only_after_its_view_is_detected() {
+    shoal_engine::mutants::enable(Some(shoal_engine::mutants::Mutant::SettleAwaitsView));
+    assert!(!joiner_settles_at(9));
+}

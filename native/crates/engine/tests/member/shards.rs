@@ -342,11 +342,26 @@ fn only_a_row_at_rest_replaces_a_shard_without_a_checksum() {
     assert_eq!(repair_source(Some(pending)), RepairSource::InSync);
 }
 
+/// Another member may delete the layer later, so a parity check must not take the shards for absent.
+#[test]
+fn the_shards_of_a_deleted_layer_are_refused() {
+    let layout = record().layout;
+    let record =
+        PgRecord { epoch: PgEpoch(8), ..PgRecord::new(PG, &[S, T, ME]).with_layout(layout) };
+    let mut harness = Joiner::start(&record).harness;
+    let read =
+        |layer| Request::ReadShards { pg: PG, join_at: PgEpoch::ZERO, layer, row: 0, rows: 1 };
+    assert_eq!(harness.refused(read(LayerId(99))), Refusal::NotFound);
+    harness.request(read(LAYER));
+    assert_eq!(harness.ops.len(), 1, "a live layer is read");
+}
+
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutants_that_cluster_runs_rarely_expose_are_detected() {
     use shoal_engine::mutants::{Mutant, enable};
-    let cases: [(Mutant, fn()); 9] = [
+    let cases: [(Mutant, fn()); 10] = [
+        (Mutant::DeletedShardsReturned, the_shards_of_a_deleted_layer_are_refused),
         (Mutant::SalvageDropsPending, a_salvage_stages_a_pending_write_as_lost),
         (Mutant::PositionNotCompared, a_resync_to_another_position_is_full),
         (

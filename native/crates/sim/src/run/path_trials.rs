@@ -145,7 +145,8 @@ impl Simulation {
             self.cluster.drive(leader, cx, |service, now| service.transfer_leadership(to, now));
         }
         // While the writes of a shared volume wait for a forwarder, no head asks the leader to choose.
-        let is_open = merits[0] == merits[1] && !is_excluded(losers[0], cx);
+        let is_open =
+            cx.plan.shared.is_some() && merits[0] == merits[1] && !is_excluded(losers[0], cx);
         let possible = if is_open { vec![losers, &sides[1 - at]] } else { vec![losers] };
         self.watch(STABLE_US, cx, |_, cx| {
             baseline.observe(cx);
