@@ -4,21 +4,21 @@ import { join } from 'node:path'
 import { packageRoot } from '../../src/common/version.ts'
 import { installedProgram } from './debian.ts'
 
-/** Writes the Debian package into `dir` and returns its path. */
-export function buildDeb(dir: string): string {
+/** Writes the Debian package of the built checkout `root` into `dir`, and returns its path. */
+export function buildDeb(dir: string, root = packageRoot): string {
   installedProgram('dpkg-dev', '/usr/bin/dpkg-shlibdeps')
-  return buildPackage('deb', dir)
+  return buildPackage('deb', dir, root)
 }
 
 /** Like `buildDeb`, for the RPM package. */
 export function buildRpm(dir: string): string {
   installedProgram('rpm', '/usr/bin/rpmbuild')
-  return buildPackage('rpm', dir)
+  return buildPackage('rpm', dir, packageRoot)
 }
 
-function buildPackage(format: 'deb' | 'rpm', dir: string): string {
-  const addon = join(packageRoot, 'native/shoal.node')
+function buildPackage(format: 'deb' | 'rpm', dir: string, root: string): string {
+  const addon = join(root, 'native/shoal.node')
   const args = ['--format', format, '--addon', addon, '--out', dir]
   const env = { ...process.env, DPKG_DEB_COMPRESSOR_TYPE: 'none' }
-  return execFileSync(join(packageRoot, 'scripts/package'), args, { env, encoding: 'utf8' }).trim()
+  return execFileSync(join(root, 'scripts/package'), args, { env, encoding: 'utf8' }).trim()
 }

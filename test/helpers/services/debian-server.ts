@@ -1,5 +1,6 @@
 // A Debian server in a container: systemd is its first process, apt works, and Shoal runs under its own
-// units. Its daemon is loop-device-daemon.ts, because the host may have no ublk.
+// units. Its daemon is loop-device-daemon.ts, because the host may have no ublk. Without SHOAL_TEST_PROGRAM,
+// the server has no Shoal until the test installs a package.
 import { execFileSync, spawn } from 'node:child_process'
 import { hash } from 'node:crypto'
 import { existsSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
@@ -20,7 +21,7 @@ const packagesOf = {
   bookworm: ['mariadb-server', 'docker.io', 'docker-compose', 'lxc', 'busybox-static'],
   trixie: [
     ...['docker.io', 'docker-cli', 'docker-compose', 'podman', 'crun', 'lxc'],
-    ...['busybox-static', 'xfsprogs'],
+    ...['busybox-static', 'xfsprogs', 'kmod'],
   ],
 }
 type Release = keyof typeof packagesOf
@@ -67,11 +68,13 @@ const install = `echo $NAME >etc/hostname; echo "127.0.0.1 localhost $NAME" >etc
   do ln -s /dev/null etc/systemd/system/$unit; done
   systemctl --root=. --quiet disable docker.service docker.socket containerd
   rm -f etc/systemd/system/*.wants/mariadb.service
-  sed '/^Limit[NM]/d' "$CHECKOUT/systemd/shoal.service" >etc/systemd/system/shoal.service
-  cp -r "$CHECKOUT"/systemd/{shoal-*,docker-.scope.d} etc/systemd/system/
-  mkdir -p etc/containers/systemd; cp -r "$CHECKOUT/systemd/container.d" etc/containers/systemd/
-  systemctl --root=. --quiet enable shoal
-  ln -s /opt/shoal/bin/shoal usr/local/bin/shoal
+  if [ "$PROGRAM" ]; then
+    sed '/^Limit[NM]/d' "$CHECKOUT/systemd/shoal.service" >etc/systemd/system/shoal.service
+    cp -r "$CHECKOUT"/systemd/{shoal-*,docker-.scope.d} etc/systemd/system/
+    mkdir -p etc/containers/systemd; cp -r "$CHECKOUT/systemd/container.d" etc/containers/systemd/
+    systemctl --root=. --quiet enable shoal
+    ln -s /opt/shoal/bin/shoal usr/local/bin/shoal
+  fi
   mkdir -p etc/shoal
   printf '[data]\\nio_threads = 1\\npoll_us = 0\\nmemory = "128MiB"\\n' >etc/shoal/shoal.toml
   printf %s "$SETTINGS" >>etc/shoal/shoal.toml`
@@ -91,7 +94,9 @@ const boot = `hostname $NAME
   for number in {0..127}; do mknod dev/loop$number b 7 $number; done
   bind() { mkdir -p ".$2"; mount --bind -o $3 "$1" ".$2"; }
   bind "$DIR/peer" /var/lib/shoal rw; bind "$DIR/disks" /disks rw; bind "$DIR/../nas" /nas rw
-  bind "$PROGRAM" /opt/shoal ro; bind "$CHECKOUT/node_modules" "$CHECKOUT/node_modules" ro
+  if [ "$PROGRAM" ]; then
+    bind "$PROGRAM" /opt/shoal ro; bind "$CHECKOUT/node_modules" "$CHECKOUT/node_modules" ro
+  fi
   mkdir -p old; pivot_root . old; umount --lazy /old
   read -r _
   exec env -i container=other setpriv --bounding-set -sys_time,-sys_module,-sys_rawio /lib/systemd/systemd </dev/null`
@@ -168,6 +173,11 @@ export class DebianServer implements TestServer {
   run(script: string): Promise<string> {
     const enter = ['-t', `${this.#pid}`, ...namespaces, '--root', '--wd']
     return tool('nsenter', ...enter, 'env', '-i', ...environment, 'bash', '-ec', script)
+  }
+
+  /** Returns the URI by which the test reaches an export on a unix socket of this server. */
+  uriOnHost(uri: string): string {
+    return uri.replace('/var/lib/shoal', join(this.#dir, 'peer'))
   }
 
   setPaused(isPaused: boolean): void {
