@@ -183,6 +183,8 @@ test('reads wait while no peer has the key, until it is imported', async () => {
 })
 
 test('a plain volume is encrypted in place', async () => {
+  // A peer that was late after the crash of all must catch up, or the conversion is refused.
+  await demo.waitHealthy()
   await run('volume', 'create', 'late', '--size', '8MiB')
   await qemuIo(await uriOf('late'), 'write -P 0x70 0 2M')
   await run('volume', 'set', 'late', '--encrypt', '--wait')
