@@ -7,26 +7,21 @@ import { ordinaryTests, runSuites } from './conformance.ts'
 const test = suite('iSCSI conformance')
 const cluster = new IscsiCluster()
 
-async function runOn(volume: string, names: string[]): Promise<void> {
-  const { other, head } = await cluster.paths(volume)
-  await runSuites([other.uri, head.uri], names)
-}
-
 before(test, () => cluster.start())
 test.after(() => cluster.down())
 
 for (const [name, tests] of Map.groupBy(await ordinaryTests(), one => one.split('.')[0]!))
-  test(name, () => runOn('vm', tests))
+  test(name, () => runSuites(cluster, 'vm', tests))
 
 test('a selection on a volume with blocks of 4096 bytes', async () => {
   await cluster.export('large', 4096)
   for (const name of ['Write16.Simple', 'CompareAndWrite.Miscompare', 'iSCSIResiduals'])
-    await runOn('large', [name])
+    await runSuites(cluster, 'large', [name])
 })
 
 test('the test that needs a read-only host', async () => {
   await cluster.demo.json('p1', 'export', 'set', 'vm', '--read-only-host', 'test')
-  await runOn('vm', ['ReadOnly.ReadOnlySBC'])
+  await runSuites(cluster, 'vm', ['ReadOnly.ReadOnlySBC'])
 })
 
 test.run()

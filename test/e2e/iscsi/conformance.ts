@@ -2,6 +2,7 @@
 // so every skip must be listed here with its reason.
 import * as assert from 'uvu/assert'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
+import type { IscsiCluster } from '../../helpers/cluster/iscsi-cluster.ts'
 
 /** The texts of the allowed `[SKIPPED]` lines, each with the reason. */
 const allowedSkips: [RegExp, string][] = [
@@ -34,8 +35,27 @@ export async function ordinaryTests(): Promise<string[]> {
   return all.filter(name => !(name in specialTests))
 }
 
-/** Runs suites or single tests, such as `Read16` or `Read16.Simple`, on two paths of one volume. */
-export async function runSuites(uris: [string, string], names: string[]): Promise<void> {
+/**
+ * Runs suites or single tests, such as `Read16` or `Read16.Simple`, on two paths of one volume. They
+ * mostly use a gateway without the head. The head may follow that writer, and the suites take the
+ * resulting unit attention for a failure, so they are then repeated. Each move makes the next one wait
+ * twice as long.
+ */
+export async function runSuites(
+  cluster: IscsiCluster,
+  volume: string,
+  names: string[],
+): Promise<void> {
+  const { other, head } = await cluster.paths(volume)
+  try {
+    await runOnce([other.uri, head.uri], names)
+  } catch (thrown) {
+    if ((await cluster.paths(volume)).head.peer === head.peer) throw thrown
+    await runSuites(cluster, volume, names)
+  }
+}
+
+async function runOnce(uris: [string, string], names: string[]): Promise<void> {
   const tests = names.map(name => `ALL.${name}`).join(',')
   const output = await tool('iscsi-test-cu', '--dataloss', '--fail', '--test', tests, ...uris)
   const summaries = [...output.matchAll(/^ +tests +\d+ +(\d+) +\d+ +(\d+)/gm)]

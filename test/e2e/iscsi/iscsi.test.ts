@@ -40,9 +40,8 @@ before(test, () => cluster.start())
 test.after(() => cluster.down())
 
 test("libiscsi's tests of reservations, multipath and block commands pass across two gateways", async () => {
-  const { other, head } = await cluster.paths()
   const quick = (await ordinaryTests()).filter(name => !slowSuites.test(name))
-  await runSuites([other.uri, head.uri], [...quick, ...fromSlowSuites])
+  await runSuites(cluster, 'vm', [...quick, ...fromSlowSuites])
 })
 
 test('QEMU writes with CHAP through one gateway, and reads through another', async () => {

@@ -50,8 +50,7 @@ async function convert(source: string, destination: string): Promise<number[]> {
 }
 
 test("libiscsi's suites for copies pass, and none of their tests is skipped", async () => {
-  const { other, head } = await cluster.paths()
-  await runSuites([other.uri, head.uri], ['ExtendedCopy', 'ReceiveCopyResults'])
+  await runSuites(cluster, 'vm', ['ExtendedCopy', 'ReceiveCopyResults'])
 })
 
 const destinations = { plain: '--policy small', mixed: '--policy coded --encrypt' }

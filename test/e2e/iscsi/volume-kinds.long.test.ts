@@ -40,20 +40,6 @@ async function underLoad(session: Initiator, change: () => Promise<unknown>): Pr
   await Promise.all([use(), change().finally(stop)])
 }
 
-/**
- * Runs conformance suites, mostly through a gateway without the head. The head may follow that writer, and the
- * suites take the resulting unit attention for a failure. Each move makes the next one wait twice as long.
- */
-async function runOnOneHead(name: string, suites: string[]): Promise<void> {
-  const { other, head } = await cluster.paths(name)
-  try {
-    await runSuites([other.uri, head.uri], suites)
-  } catch (thrown) {
-    if ((await cluster.paths(name)).head.peer === head.peer) throw thrown
-    await runOnOneHead(name, suites)
-  }
-}
-
 before(test, async () => {
   await cluster.start()
   await run(`key create --recovery-file ${join(demo.dir, 'recovery')}`)
@@ -82,7 +68,7 @@ for (const [name, options] of Object.entries(kinds)) {
     const ranges = ['7 0 3584', '8 3584 1k', '7 4608 1044480', '0 1049088 2M', '7 3146240 1048064']
     const more = ['0 4M 1M', '7 5M 512', '0 5243392 8k', '7 5251584 512', '0 6M 10M']
     await qemuIo(head.uri, ...[...ranges, ...more].map(range => `read -P ${range}`))
-    await runOnOneHead(name, ['MultipathIO.CompareAndWriteAsync', 'Unmap.Simple'])
+    await runSuites(cluster, name, ['MultipathIO.CompareAndWriteAsync', 'Unmap.Simple'])
   })
 }
 
