@@ -20,6 +20,7 @@ const demo = new CachedCluster()
 const MiB = 2 ** 20
 const path = demo.cachePath('p1')
 const shoal = (...args: string[]) => demo.json('p1', ...args)
+const addWiped = () => shoal('cache', 'add', path, '--wipe', '--confirm', path)
 const write = (byte: number) => `write -P ${byte} 0 1M`
 const read = (byte: number) => `read -P ${byte} 0 1M`
 const warm = (uri: string, ...reads: string[]) => demo.readUntilCached('p1', uri, ...reads)
@@ -152,7 +153,7 @@ test('the cache is empty after a crash, and a path that leads elsewhere is not w
   await demo.serve('p1', 'crashed')
   await qemuIo(uri, read(1))
   assert.ok(readFileSync(path).equals(foreign))
-  await shoal('cache', 'add', path, '--wipe', '--confirm', path)
+  await addWiped()
   await warm(uri, read(1))
 })
 
@@ -160,14 +161,14 @@ for (const fault of ['read', 'write', 'hang'] as const) {
   test(`a device is disabled after a failing ${fault}, and reads continue`, async () => {
     const { uri } = await createCached(fault)
     await shoal('cache', 'remove')
+    // Under the mount, the path leads to another file than the one that the peer has released.
     // The first slot follows a margin of 1 MiB.
     const disk = await FaultyDisk.over(
       path,
       fault === 'hang' ? [] : [{ iotype: fault, offset: MiB }],
     )
     try {
-      // A device that cannot be read completely does not count as blank.
-      await shoal('cache', 'add', path, ...(fault === 'read' ? ['--wipe', '--confirm', path] : []))
+      await addWiped()
       if (fault === 'hang') {
         await warm(uri, read(1))
         disk.stall()
@@ -191,7 +192,7 @@ for (const fault of ['read', 'write', 'hang'] as const) {
     } finally {
       await disk.end()
     }
-    await shoal('cache', 'add', path)
+    await addWiped()
     await warm(uri, read(2))
   })
 }
