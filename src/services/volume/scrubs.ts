@@ -8,7 +8,7 @@ import type { LocalDisk } from '../../data/protocol.ts'
 import { type ClusterState, type DiskRecord, peerName, pgsOf } from '../../data/state.ts'
 import type { Commit } from '../../data/transaction.ts'
 import { LossRecorder } from '../../state/documents/accepted-loss.ts'
-import { newTaskId, startTask } from '../../state/documents/tasks.ts'
+import { newTaskId, startTask, tasksOfKind } from '../../state/documents/tasks.ts'
 import { findIntactVolume } from '../../state/lookups.ts'
 import { isScrubPaused, type RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
 import { type Damage, damageOf } from './health/lost-blocks.ts'
@@ -43,6 +43,8 @@ export class Scrubs {
       const policies = [volume.policy, ...inheritedPolicies(state, volume)]
       const members = policies.flatMap(policy => pgsOf(state, policy)).flatMap(pg => pg.in_sync)
       refusePaused(state, new Set(members))
+      // No guard covers the scrubs. Reading their tasks repeats this if another scrub starts first.
+      tasksOfKind(state, volumeScrubTask.name)
       const after = state.scrubs.findLast(one => one.volume === volume.id)?.id ?? 0
       const task = {
         id,

@@ -113,6 +113,7 @@ const mutated: [Mutant, string, string][] = [
   ['ReadsForgotten', 'volume.delete purge', 'volume.rename'],
   ['ReadsForgotten', 'token.create project', 'project.delete'],
   ['ReadsForgotten', 'volume.create', 'project.set volumes_max'],
+  ['ReadsForgotten', 'volume.scrub', 'volume.scrub'],
   ['ReferencesUnchecked', 'policy.delete', 'project.set policies'],
   ['ReferencesUnchecked', 'backup_target.remove', 'backup.schedule keep_ms'],
 ]
