@@ -36,7 +36,8 @@ async function untilExpectedStatus({ model }: World, site: ClockedSite): Promise
   await site.waitFor(`the warnings [${[...codes]}] at ${site.name}`, ({ health, reasons }) => {
     const warnings = reasons.filter(one => one.severity !== 'ok')
     const others = warnings.filter(one => !codes.has(one.code))
-    return warnings.length - others.length === codes.size && isHealthy({ health, reasons: others })
+    const shown = new Set(warnings.map(one => one.code))
+    return codes.isSubsetOf(shown) && isHealthy({ health, reasons: others })
   })
 }
 
