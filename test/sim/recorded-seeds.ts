@@ -4,12 +4,16 @@ import type { Options } from './plan.ts'
 import { runSeed } from './run.ts'
 
 /**
- * The mutants that the simulator detects. The tests of tasks, of gossip and of the evidence of a crash, and
- * shown-objects.test.ts, detect the others.
+ * The mutants that the simulator detects. The tests of tasks, of gossip and of the evidence of a crash,
+ * shown-objects.test.ts and hung-backup.long.test.ts, detect the others.
  */
 export type Mutant = Exclude<
   AnyMutant,
-  `Task${string}` | `Gossip${string}` | `Evidence${string}` | 'ShownForgotten'
+  | `Task${string}`
+  | `Gossip${string}`
+  | `Evidence${string}`
+  | 'ShownForgotten'
+  | 'ManifestWrittenTwice'
 >
 
 interface Recorded {
@@ -31,7 +35,6 @@ export const recordedSeeds: Record<Mutant, Recorded> = {
   NewestByTime: row(13, 'backups,clocks', 3, 'order'),
   ChainExpiresWithFull: row(11, 'backups', 6, 'retention'),
   PinIgnored: row(5, 'backups', 7, 'retention'),
-  ManifestWrittenTwice: row(83100190, 'all', 12, 'advice'),
   LocksNotExtended: row(6, 'backups', 4, 'backup-unlocked'),
   BaseUnchecked: row(5, 'backups,hostile', 3, 'base-damaged'),
   BackupFailureUnreported: row(78, 'backups,faults', 4, 'backup-owed'),
@@ -44,7 +47,7 @@ export const recordedSeeds: Record<Mutant, Recorded> = {
   ShortensAtOnce: row(34, 'backups', 4, 'retention'),
   StepIgnored: row(22, 'snapshots,faults,clocks,tenant', 14, 'snapshot-owed'),
   RestoreKeepsOldData: row(67, 'backups', 4, 'restore-differs'),
-  MirrorResumesLate: row(175, 'mirrors,faults', 3, 'copy-differs'),
+  MirrorResumesLate: row(182, 'mirrors,faults', 3, 'copy-differs'),
   PointsExpireByAge: row(1, 'mirrors', 4, 'point-retention'),
   DivergedDataDeleted: row(4, 'mirrors', 3, 'diverged-lost'),
   ServesUnconfirmed: row(35, 'shares,faults', 3, 'hold-time'),
@@ -55,12 +58,12 @@ export const recordedSeeds: Record<Mutant, Recorded> = {
   OutlastsItsClaim: row(1, 'services,faults', 2, 'at-most-one'),
   RetriesAtOnce: row(2, 'services', 1, 'backs-off'),
   NeverRetries: row(2, 'services', 1, 'eventually-one'),
-  ReferencesUnchecked: row(15, 'tenant', 3, 'references'),
+  ReferencesUnchecked: row(20, 'tenant', 3, 'references'),
   ReadsForgotten: row(7, 'snapshots,tenant', 3, 'project-limit'),
   RollbackIgnoresLaterBackups: row(40, 'backups', 6, 'restore-differs'),
   LimitPerVolume: row(1, 'rebuild', 1, 'limit'),
   LimitPerPeer: row(1, 'rebuild', 1, 'limit'),
-  RebuildUnreported: row(6, 'rebuild', 1, 'rebuild-owed'),
+  RebuildUnreported: row(8, 'rebuild', 1, 'rebuild-owed'),
   RebuildNotResumed: row(27, 'rebuild,faults', 1, 'rebuild-owed'),
   BackupIgnoresLoss: row(8, 'backups,losses', 3, 'backup-differs'),
   MirrorIgnoresLoss: row(2, 'mirrors,losses', 3, 'copy-differs'),
@@ -75,7 +78,7 @@ export const recordedSeeds: Record<Mutant, Recorded> = {
   ResetRepeats: row(1, 'branches', 2, 'reset-unasked'),
   ResetIgnoresGrant: row(1, 'branches', 8, 'tenant-escapes'),
   ResetLeavesServiceStopped: row(1, 'branches', 1, 'service-owed'),
-  FillHandsOverRegion: row(3, 'restores', 3, 'fill-differs'),
+  FillHandsOverRegion: row(8, 'restores', 3, 'fill-differs'),
   FillHandsOverDamage: row(5, 'restores', 3, 'fill-differs'),
   FillUndoesMember: row(5, 'restores', 3, 'restore-undone'),
 }

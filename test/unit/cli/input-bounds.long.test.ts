@@ -63,8 +63,9 @@ test('the commands here have every flag for a file', async () => {
   const { commands } = await loadCommands(packageRoot, 'source')
   const flags = new Set(commands.flatMap(one => Object.keys(one.flags)))
   const isTried = (flag: string) => lines.some(line => line.includes(`--${flag} /dev/zero`))
-  // It names a file to create.
+  // These name a file to create.
   flags.delete('new-key-file')
+  flags.delete('secret-file')
   assert.equal(
     [...flags].filter(flag => flag.endsWith('-file') && !isTried(flag)),
     [],
@@ -78,6 +79,11 @@ test('endless input is refused', async () => {
     if (!/is larger than \d+MiB/.test(output)) wrong.push(`${line}: ${output.slice(0, 300)}`)
   }
   assert.equal(wrong, [])
+})
+
+test('an endless file is not taken for that of a secret', async () => {
+  const line = 'token create t --role viewer --if-absent --secret-file /dev/zero'
+  assert.match(await run(line), '/dev/zero is no regular file')
 })
 
 test('a cluster file may be in UTF-16', async () => {
