@@ -385,6 +385,8 @@ pub enum Mutant {
     OutdatedPeerVouched,
     /// A voter follows a leader that lacks its committed entries, because most voters were restored.
     RolledBackLeaderFollowed,
+    /// A voter compares a leader's entries with those that it has written, and not with their replacements.
+    UnwrittenEntriesIgnored,
     /// A peer notices restored voters only by the entries in its log and by the index of a grant.
     TimelinesNotCompared,
     /// A recovered cluster does not record its incarnation at the tie-breaker.

@@ -113,6 +113,8 @@ pub struct Features {
     pub(crate) moving_heads: bool,
     /// The forwarders of a shared volume read from the replicas, under permits.
     pub(crate) direct_reads: bool,
+    /// The metadata threads are busy at times, and then take all waiting messages with one sync of the log.
+    pub(crate) busy_threads: bool,
     /// After the final checks, a trial combines faults that exceed the redundancy for a while.
     pub(crate) double_faults: bool,
     /// After the final checks, machines are restored from images that no other replica can reveal.
@@ -165,7 +167,7 @@ impl Features {
         WORKLOADS[self.workload].1
     }
 
-    fn additions(&mut self) -> [(&'static str, &mut bool); 28] {
+    fn additions(&mut self) -> [(&'static str, &mut bool); 29] {
         [
             ("calm", &mut self.calm),
             ("liveness", &mut self.liveness),
@@ -195,6 +197,7 @@ impl Features {
             ("fills", &mut self.fills),
             ("moving-heads", &mut self.moving_heads),
             ("direct-reads", &mut self.direct_reads),
+            ("busy-threads", &mut self.busy_threads),
         ]
     }
 

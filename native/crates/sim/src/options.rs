@@ -20,7 +20,7 @@ usage: shoal-sim --seed N                              replay one seed and print
                 aimed-losses, cache, passing-faults, tie-breaker, outages, no-verification,
                 partial-passes, read-leases, store-upgrade, restricted, zeros, virtual-peers,
                 double-faults, restores, lanes, shortcuts, rebuilt-logs, fills, moving-heads,
-                direct-reads
+                direct-reads, busy-threads
               all is mixed, and each seed draws its additions
   --jobs    number of threads (default: all cores)
   --for     start no further seed after this time, such as 40s, 10m or 2h

@@ -311,6 +311,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::RoundWithoutMembers, "shared,virtual-peers,direct-reads", 12),
     (Mutant::RoundWithoutRenewal, "shared,virtual-peers,direct-reads", 4),
     (Mutant::DirectReadDuringFill, "shared,fills,direct-reads", 0),
+    (Mutant::UnwrittenEntriesIgnored, "plain,busy-threads", 73),
 ];
 
 /// Two mutants that only delay a peer, by omitting a repeated message. The seeds of all others were

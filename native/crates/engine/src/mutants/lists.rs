@@ -24,7 +24,7 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 333] = [
+    pub const ALL: [Self; 334] = [
         Self::MissingRangeRead, Self::MissingRangeWritten, Self::SupersededFillAccepted, Self::PresentRangeFilled,
         Self::FillBeforeGrant, Self::MissingRangeIsHole, Self::WaitingRequestOvertaken, Self::FillOvertaken,
         Self::UsedRestoreUndone, Self::FillContinuesAfterRecovery, Self::AttemptOutlivesRecovery,
@@ -74,7 +74,7 @@ impl Mutant {
         Self::ReplicaNotVerified, Self::CurrentReplicaIgnored, Self::VersionsNotCompared, Self::PartialReplicaTrusted,
         Self::RestoredJoinResumed, Self::UnverifiedReplicaLeftAlone, Self::PositionNotAnnounced,
         Self::ResumedPeerContinues, Self::EvictionsOverlap, Self::LoneVoterNotConfirmed, Self::RolledBackLeaderFollowed,
-        Self::TimelinesNotCompared, Self::RecoveryNotRecorded,
+        Self::TimelinesNotCompared, Self::UnwrittenEntriesIgnored, Self::RecoveryNotRecorded,
         Self::RestartedVoterContinues, Self::UnknownStateTrusted, Self::LateReplicaNotRanked, Self::LanesCutSeparately,
         Self::OneLaneReportsCut, Self::ReleasedBeforeLanes, Self::LaneLeavesWithRequests, Self::SequenceNotRaised,
         Self::SweepJoinedAtFastestLane, Self::CloneAccepted, Self::LeaderClockTrusted, Self::ClockStepFollowed,

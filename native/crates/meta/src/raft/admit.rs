@@ -4,13 +4,13 @@
 //! The checks prevent panics, not Byzantine behaviour: a voter can always vote wrongly. Each check
 //! corresponds to an assertion inside the library.
 
-use raft::RawNode;
+use raft::{GetEntriesContext, RawNode};
 use shoal_state::ClusterState;
 use shoal_state::codec::DecodeError;
-use shoal_types::PeerId;
+use shoal_types::{PeerId, mutant};
 
 use super::log_cache::LogCache;
-use super::message::{MessageKind, RaftMessage};
+use super::message::{MessageKind, RaftMessage, entry_from_library};
 use crate::log_store::LogEntry;
 
 /// No cluster reaches a term or index above this.
@@ -132,17 +132,23 @@ fn check_append(raw: &RawNode<LogCache>, message: &RaftMessage) -> Result<(), Re
         return Err(Refused::LeaderRolledBack);
     }
     // A restored majority can use a lost term again, so equal terms do not prove equal entries.
-    let differs = |sent: &LogEntry| {
-        let own = raw.store().after(sent.index - 1, sent.index, 0);
-        own.is_some_and(|own| own.first().is_some_and(|own| own != sent))
-    };
-    let previous_term = raw.store().position(message.index).map(|position| position.term);
-    let follows_other = previous_term.is_some_and(|term| term != message.log_term);
+    let differs = |sent: &LogEntry| own_entry(raw, sent.index).is_some_and(|own| own != *sent);
+    // The library gives the term 0 to a compacted entry.
+    let follows_other =
+        log.term(message.index).is_ok_and(|term| term != 0 && term != message.log_term);
     let mut repeated = message.entries.iter().take_while(|entry| entry.index <= committed);
     if message.index <= committed && follows_other || repeated.any(differs) {
         return Err(Refused::LeaderRolledBack);
     }
     Ok(())
+}
+
+/// Returns the committed entry at `index`, unless it is compacted. The store must not be asked: an earlier
+/// message of the same batch may have replaced and committed the entry, which is not written yet.
+fn own_entry(raw: &RawNode<LogCache>, index: u64) -> Option<LogEntry> {
+    mutant!(UnwrittenEntriesIgnored => return raw.store().after(index - 1, index, 0)?.pop());
+    let entries = raw.raft.raft_log.slice(index, index + 1, None, GetEntriesContext::empty(false));
+    entries.ok()?.first().map(entry_from_library)
 }
 
 fn check_heartbeat(raw: &RawNode<LogCache>, message: &RaftMessage) -> Result<(), Refused> {

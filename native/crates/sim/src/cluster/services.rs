@@ -34,17 +34,14 @@ impl SimCluster {
             ServiceEvent::Tick if self.meta.is_tick_stale(peer, cx.now_us) => {}
             ServiceEvent::Tick => self.tick_service(peer, cx),
             ServiceEvent::Message { from, .. } if !is_delivered(peer, from, cx) => {}
+            ServiceEvent::Message { from, bytes } if cx.plan.has_busy_threads => {
+                self.meta.keep_message(peer, (from, bytes), cx);
+            }
             ServiceEvent::Message { from, bytes } => {
                 self.receive_message(peer, from, &bytes, cx);
-                if cx.plan.has_read_leases {
-                    self.drive(peer, cx, MetaService::retry_with_new_leader);
-                }
-                let now_ms = cx.now_of(peer).boot_ms;
-                let service = cx.nodes[peer].service.as_ref();
-                if service.is_some_and(|service| service.tick_schedule().is_due(now_ms)) {
-                    self.tick_service(peer, cx);
-                }
+                self.after_messages(peer, cx);
             }
+            ServiceEvent::Inbox => self.receive_batch(peer, cx),
             ServiceEvent::Disconnected { from } => {
                 self.drive(peer, cx, |service, now| service.disconnected(from, now));
             }
@@ -81,6 +78,30 @@ impl SimCluster {
             ServiceEvent::LoseLog { .. } | ServiceEvent::Recover => {
                 unreachable!("the simulation handles {event:?}")
             }
+        }
+    }
+
+    /// Delivers the waiting messages with one sync of the log, as the metadata thread does.
+    fn receive_batch(&mut self, peer: u64, cx: &mut Context) {
+        self.drive(peer, cx, |service, _| {
+            service.begin_batch();
+            Ok(())
+        });
+        for (from, bytes) in self.meta.take_messages(peer) {
+            self.receive_message(peer, from, &bytes, cx);
+        }
+        self.drive(peer, cx, |service, _| service.end_batch());
+        self.after_messages(peer, cx);
+    }
+
+    fn after_messages(&mut self, peer: u64, cx: &mut Context) {
+        if cx.plan.has_read_leases {
+            self.drive(peer, cx, MetaService::retry_with_new_leader);
+        }
+        let now_ms = cx.now_of(peer).boot_ms;
+        let service = cx.nodes[peer].service.as_ref();
+        if service.is_some_and(|service| service.tick_schedule().is_due(now_ms)) {
+            self.tick_service(peer, cx);
         }
     }
 

@@ -352,6 +352,8 @@ pub enum ServiceEvent {
         from: PeerId,
         bytes: Vec<u8>,
     },
+    /// A busy metadata thread takes the messages that have arrived.
+    Inbox,
     /// The connection to that peer broke.
     Disconnected {
         from: PeerId,
@@ -434,6 +436,7 @@ impl ServiceEvent {
             Self::StateSaved { disk, .. } => 15 + (disk.0 << 8),
             Self::Claim { generation } => 16 + (generation << 8),
             Self::Claimed { generation, winner } => 17 + (winner << 8) + (generation << 16),
+            Self::Inbox => 18,
         }
     }
 }

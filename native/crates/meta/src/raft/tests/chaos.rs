@@ -24,6 +24,7 @@ fn run(seed: u64) -> RunStats {
         duplicate: cluster.random.below(20),
         delay: cluster.random.below(6),
     };
+    cluster.batches = seed % 2 == 1;
     let mut crashes = 0;
     for step in 0..500 {
         fault(&mut cluster, &mut crashes);
@@ -39,6 +40,7 @@ fn run(seed: u64) -> RunStats {
         cluster.tick();
     }
     cluster.heal_and_compare();
+    assert_eq!(cluster.rollbacks_seen, 0, "no log was rolled back (seed {seed})");
     let rebuilt = cluster.nodes.values().map(|node| node.incidents().0).sum();
     RunStats { trace: cluster.trace, applied: cluster.history.len(), crashes, rebuilt }
 }

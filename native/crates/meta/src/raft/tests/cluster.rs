@@ -30,6 +30,10 @@ pub struct TestCluster {
     pub isolated: Vec<u64>,
     /// Peers that can reach only each other.
     pub apart: Vec<u64>,
+    /// Whether a node takes all messages of a tick before it writes its log, as a busy peer does.
+    pub batches: bool,
+    /// The number of messages from which a node has concluded that a log was rolled back.
+    pub rollbacks_seen: u64,
     pub now: u64,
     pub seed: u64,
     pub compact_entries: u64,
@@ -53,6 +57,8 @@ impl TestCluster {
             faults: Faults::default(),
             isolated: vec![],
             apart: vec![],
+            batches: false,
+            rollbacks_seen: 0,
             now: 0,
             seed,
             compact_entries: 40,
@@ -149,8 +155,13 @@ impl TestCluster {
             return;
         }
         if let Some(node) = self.nodes.get_mut(&to) {
-            let _ = node.step(PeerId(from), bytes).unwrap();
-            self.pump(to);
+            let refused = node.step(PeerId(from), bytes).unwrap().err();
+            if matches!(refused, Some(Refused::LogRolledBack | Refused::LeaderRolledBack)) {
+                self.rollbacks_seen += 1;
+            }
+            if !self.batches {
+                self.pump(to);
+            }
         }
     }
 

@@ -6,6 +6,7 @@ use shoal_types::PeerId;
 
 use super::cluster::{Faults, TestCluster};
 use crate::log_store::{HardState, LogEntry, LogStore, MemDir, Payload, ProposalBytes};
+use crate::mutants::{self, Mutant};
 use crate::raft::*;
 
 fn event() -> Command {
@@ -83,6 +84,31 @@ fn an_isolated_leader_steps_down_and_another_is_elected() {
     cluster.heal_and_compare();
     let has = |id| cluster.history.values().any(|(proposal, _)| *proposal == id);
     assert!(has(kept) && !has(lost));
+}
+
+/// The first copy of a message replaces and commits the old leader's last entry, and the second one is
+/// checked before that is written.
+#[test]
+fn a_busy_former_leader_does_not_take_its_successor_for_restored() {
+    let rollbacks_seen = |mutant| {
+        mutants::enable(mutant);
+        let mut cluster = three();
+        cluster.run(5);
+        let old = cluster.leader().unwrap();
+        cluster.isolated = vec![old];
+        cluster.propose_on(old, event()).unwrap();
+        cluster.run_until("another", |c| c.leader().is_some_and(|l| l != old));
+        cluster.run(20);
+        cluster.batches = true;
+        cluster.faults = Faults { duplicate: 100, ..Faults::default() };
+        cluster.isolated.clear();
+        cluster.run(20);
+        mutants::enable(None);
+        assert_eq!(cluster.state(old).index(), cluster.state(cluster.leader().unwrap()).index());
+        cluster.rollbacks_seen
+    };
+    assert_eq!(rollbacks_seen(None), 0);
+    assert_ne!(rollbacks_seen(Some(Mutant::UnwrittenEntriesIgnored)), 0);
 }
 
 /// With pre-vote, a peer raises its term only if it could win the election.

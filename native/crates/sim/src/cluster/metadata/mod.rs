@@ -46,6 +46,8 @@ struct Thread {
     proposals: BTreeMap<ProposalId, Continuation>,
     barriers: BTreeMap<u64, BarrierPurpose>,
     last_barrier: u64,
+    /// The messages that wait until the thread is no longer busy, with their senders.
+    inbox: Vec<(PeerId, Vec<u8>)>,
     notifications: VecDeque<Notification>,
     notifications_due: bool,
     /// Until this time, notifications are not handled.
@@ -99,6 +101,20 @@ impl Metadata {
             may_need_space: BTreeMap::new(),
             unreserved: Vec::new(),
         }
+    }
+
+    /// Keeps a message for the peer's next batch, and schedules that.
+    pub fn keep_message(&mut self, peer: u64, message: (PeerId, Vec<u8>), cx: &mut Context) {
+        let inbox = &mut self.threads[peer].inbox;
+        if inbox.is_empty() {
+            let busy_us = cx.delay();
+            cx.schedule_service_event(peer, busy_us, ServiceEvent::Inbox);
+        }
+        inbox.push(message);
+    }
+
+    pub fn take_messages(&mut self, peer: u64) -> Vec<(PeerId, Vec<u8>)> {
+        std::mem::take(&mut self.threads[peer].inbox)
     }
 
     pub fn fresh_id(&mut self) -> ProposalId {
