@@ -20,9 +20,15 @@ async function startCopying(site: Site, title: string, prepare?: (site: Site) =>
   await world.settle()
   cluster.ioMsMax = 5_000
   void start()
-  while (cluster.state.exports.length === 0) await world.outside.sleep(10)
+  // A restore of level 6 writes through the volume's head, and all else through an export.
+  const copier = () =>
+    cluster.state.exports[0] ?? cluster.state.volumes.flatMap(one => one.fill?.writer ?? [])[0]
+  for (let waitedMs = 0; !copier(); waitedMs += 10) {
+    assert.ok(waitedMs < leaseMs, 'no peer has begun to copy')
+    await world.outside.sleep(10)
+  }
   const [record] = taskRecords.all(cluster.state).values()
-  return { record: record!, peer: cluster.peer(cluster.state.exports[0]!.peer)!, check }
+  return { record: record!, peer: cluster.peer(copier()!.peer)!, check }
 }
 
 const copyingScenarios = [
