@@ -9,7 +9,7 @@ use shoal_meta::hex::Hex;
 use shoal_meta::state::{Command, Fill, RestoreStep};
 use shoal_types::{BLOCK_BYTES, VolumeId};
 
-use super::{Target, happens};
+use super::{Target, happens, running_peer};
 use crate::Exemption;
 use crate::checks::{OUTDATED, value_in_backup};
 use crate::cluster::{SimCluster, send_before_grant, ungranted_head};
@@ -253,7 +253,11 @@ impl Attempt {
         self.work = self.work.map(|(block, _)| (block, Step::AwaitCommit));
         let (transfer, skipped) = (self.transfer(), Vec::new());
         let change = RestoreStep::Fill { transfer, position: (0, 0), skipped, present, damaged };
-        cluster.propose_anywhere(Command::ChangeRestore { volume: self.volume, change }, cx);
+        cluster.propose(
+            running_peer(cx),
+            Command::ChangeRestore { volume: self.volume, change },
+            cx,
+        );
     }
 
     fn await_commit(&mut self, block: u64, own: Option<&Fill>) {
