@@ -62,6 +62,7 @@ async function expectUntouched(uri: string): Promise<void> {
 }
 
 test('no client follows a name to the next volume over TLS', async () => {
+  await demo.json('p1', 'volume', 'set', 'img', '--shared')
   const [old] = await cluster.api().call('export.list')
   await connect([withKey(old!.uri), cluster.uri('a')])
   await deleteByForce('img')
