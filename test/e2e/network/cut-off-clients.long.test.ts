@@ -29,9 +29,11 @@ before(test, async () => {
     await net.start(leader)
     await net.waitHealthy(hangGuardMs)
   }
-  for (const name of ['a', 'b', 'img', 'lun']) await createVolume(net.peer('p1').api, name, 2 ** 22)
+  for (const name of ['a', 'b', 'c', 'img', 'img2', 'lun'])
+    await createVolume(net.peer('p1').api, name, 2 ** 22)
   await shoal.succeed('p1', `host create h --initiator ${initiator} --no-chap --tls-dir ${keys}`)
-  await shoal.succeed('p3', 'export create img --listen 10.77.0.3 --host h')
+  for (const name of ['img', 'img2'])
+    await shoal.succeed('p3', `export create ${name} --listen 10.77.0.3 --host h`)
   await shoal.succeed('p3', 'peer set p3 --iscsi-portal 10.77.0.3')
   await shoal.succeed('p3', 'export create lun --iscsi --host h --peer p3')
 })
@@ -40,10 +42,10 @@ test.after(() => net.down())
 test('an excluded peer closes its NBD and iSCSI sessions', async () => {
   const { api } = net.peer('p1')
   // The sides are equal, so the one with the lower ID is kept.
-  await exportAt(api, 'a', { limitMs: hangGuardMs })
+  for (const name of ['a', 'c']) await exportAt(api, name, { limitMs: hangGuardMs })
   const kept = await openClient((await exportAt(api, 'b', { limitMs: hangGuardMs })).uri)
-  const uri = `nbds://10.77.0.3:10809/img?tls-certificates=${keys}`
-  const [plain, reconnecting] = [await openClient(uri), await openClient(uri, 600)]
+  const uri = (name: string) => `nbds://10.77.0.3:10809/${name}?tls-certificates=${keys}`
+  const [plain, reconnecting] = [await openClient(uri('img')), await openClient(uri('img2'), 600)]
   const { paths } = await api.call('iscsi.show', { params: { name: 'lun' } })
   const session = await Initiator.login(paths[0]!.uri, initiator)
   try {
