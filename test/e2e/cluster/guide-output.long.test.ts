@@ -82,7 +82,7 @@ function untilSucceeds(script: string): Promise<void> {
 /** Starts an S3 server on c1 with the bucket `backups`, which has object lock, and creates a key. */
 async function startObjectStore(): Promise<void> {
   await servers.powerOnWithoutDaemon('c1')
-  await startOn('c1', `env HOME=/srv MINIO_UPDATE=off ${await installMinio()} server /srv/s3`)
+  await startOn('c1', `env HOME=/srv MINIO_UPDATE=off ${installMinio()} server /srv/s3`)
   const signature = '--aws-sigv4 aws:amz:us-east-1:s3 -u minioadmin:minioadmin'
   const headers =
     "-H 'x-amz-bucket-object-lock-enabled: true' -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD'"

@@ -6,6 +6,7 @@ import { suite } from 'uvu'
 import type { ActionId } from '../../../src/clients/web/data/action-ids.ts'
 import { before } from '../../helpers/before.ts'
 import { launchBrowser } from '../../helpers/clients/console-tab.ts'
+import { installRclone } from '../../helpers/object-stores/rclone.ts'
 import { isolate } from '../../helpers/shares/share-host.ts'
 import type { DialogCase } from './dialogs/case.ts'
 import { clusterCases, hardwareCases } from './dialogs/cluster.ts'
@@ -15,6 +16,8 @@ import { Stage } from './dialogs/stage.ts'
 import { DialogTrial } from './dialogs/trial.ts'
 import { volumeCases } from './dialogs/volumes.ts'
 
+// The namespaces have no way to the registry.
+installRclone()
 isolate()
 
 /** The type check fails while an action has no case. */

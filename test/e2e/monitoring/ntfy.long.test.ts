@@ -1,18 +1,19 @@
 // Delivers a long alert to a real ntfy on loopback, and reads what its subscribers get.
 import { spawn } from 'node:child_process'
+import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { findFreePorts } from '../../../src/clients/demo/free-port.ts'
 import { systemRandom } from '../../../src/common/random.ts'
 import { checkChannel, deliver } from '../../../src/services/monitoring/alerts/channels.ts'
 import { longAlert } from '../../helpers/alert-receivers.ts'
-import { condaProgram } from '../../helpers/conda.ts'
+import { condaPrograms } from '../../helpers/platforms/tools.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('ntfy')
 
 test('subscribers get the subject as the title, and the text as the message', async () => {
-  const program = await condaProgram('ntfy', '2.21.0')
+  const program = join(condaPrograms('ntfy', ['ntfy=2.21.0']), 'ntfy')
   process.env.no_proxy = '127.0.0.1'
   const host = `127.0.0.1:${(await findFreePorts(1, systemRandom))[0]}`
   const server = spawn(program, ['serve', '--listen-http', host], { stdio: 'ignore', env: {} })

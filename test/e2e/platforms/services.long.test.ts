@@ -20,7 +20,7 @@ import { makeProgram } from '../../vm/program.ts'
 
 requireRoot('running systemd and libvirt')
 await isolate(async () => {
-  await installMinio()
+  installMinio()
   installedProgram('libvirt-daemon', '/usr/sbin/libvirtd')
   installedProgram('libvirt-clients', '/usr/bin/virsh')
   installedProgram('libnbd-bin', '/usr/bin/nbdfuse')

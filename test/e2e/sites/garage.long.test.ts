@@ -10,7 +10,7 @@ import { before } from '../../helpers/before.ts'
 import { createVolume } from '../../helpers/cluster/api.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { noise, Site } from '../../helpers/cluster/site.ts'
-import { condaProgram } from '../../helpers/conda.ts'
+import { condaPrograms } from '../../helpers/platforms/tools.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('backups in Garage')
@@ -21,7 +21,7 @@ let stop: (() => void) | undefined
 let log = ''
 
 before(test, async () => {
-  const program = await condaProgram('garage', '2.2.0')
+  const program = join(condaPrograms('garage', ['garage=2.2.0']), 'garage')
   await site.up('--peers', '1', '--disk-size', '128MiB', '--no-volume')
   const [port, rpcPort] = await findFreePorts(2, systemRandom)
   const config = join(site.dir, 'garage.toml')

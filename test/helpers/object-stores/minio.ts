@@ -1,33 +1,26 @@
 // Runs MinIO as a real S3 server with object lock, over HTTPS on loopback. The program comes from
 // conda-forge, through micromamba, and is kept in `.cache`.
-import { existsSync, mkdirSync } from 'node:fs'
+import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { findFreePorts } from '../../../src/clients/demo/free-port.ts'
 import { systemRandom } from '../../../src/common/random.ts'
-import { packageRoot } from '../../../src/common/version.ts'
 import { tool } from '../cluster/demo-cluster.ts'
+import { condaPrograms } from '../platforms/tools.ts'
 import { ObjectStore, s3Account } from './object-store.ts'
-
-const version = '2025.01.20.14.49.07'
-const prefix = join(packageRoot, `.cache/minio-${version}`)
 
 /** The domain below which the server accepts virtual-hosted addresses. No resolver knows it. */
 export const minioDomain = 's3.test'
 
 /** Returns the path of the program, which it downloads if necessary. */
-export async function installMinio(): Promise<string> {
-  const program = join(prefix, 'bin/minio')
-  const channel = ['--override-channels', '-c', 'conda-forge']
-  if (!existsSync(program))
-    await tool('micromamba', 'create', '-qy', '-p', prefix, ...channel, `minio-server=${version}`)
-  return program
+export function installMinio(): string {
+  return join(condaPrograms('minio', ['minio-server=2025.01.20.14.49.07']), 'minio')
 }
 
 /** One server. `s3Account` is its root user. */
 export class MinioServer extends ObjectStore {
   /** `settings` are further variables of its environment. */
   async start(dir: string, settings: Record<string, string> = {}): Promise<void> {
-    const program = await installMinio()
+    const program = installMinio()
     mkdirSync(join(dir, 'data'), { recursive: true })
     await this.#issueCertificate(dir)
     this.port = (await findFreePorts(1, systemRandom))[0]!

@@ -6,10 +6,15 @@ import { systemRandom } from '../../../src/common/random.ts'
 import { condaPrograms } from '../platforms/tools.ts'
 import { ObjectStore, s3Account } from './object-store.ts'
 
+/** Returns the path of the program, which it downloads if necessary. */
+export function installRclone(): string {
+  return join(condaPrograms('rclone', ['rclone=1.73.3']), 'rclone')
+}
+
 /** One server, whose buckets are directories. */
 export class RcloneServer extends ObjectStore {
   async start(dir: string): Promise<void> {
-    const program = join(condaPrograms('rclone', ['rclone=1.73.3']), 'rclone')
+    const program = installRclone()
     mkdirSync(dir)
     this.port = (await findFreePorts(1, systemRandom))[0]!
     const account = `--auth-key=${s3Account.access_key_id},${s3Account.secret_access_key}`

@@ -1,33 +1,17 @@
 // Runs SeaweedFS as a real S3 server on loopback. The program comes from conda-forge, through
 // micromamba, and is kept in `.cache`.
-import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { findFreePorts } from '../../../src/clients/demo/free-port.ts'
 import { systemRandom } from '../../../src/common/random.ts'
-import { packageRoot } from '../../../src/common/version.ts'
-import { tool } from '../cluster/demo-cluster.ts'
+import { condaPrograms } from '../platforms/tools.ts'
 import { until } from '../until.ts'
 import { ObjectStore, s3Account } from './object-store.ts'
-
-const version = '4.18'
-const prefix = join(packageRoot, `.cache/seaweedfs-${version}`)
 
 /** One server with its data in `dir`. */
 export class SeaweedServer extends ObjectStore {
   async start(dir: string): Promise<void> {
-    const weed = join(prefix, 'bin/weed')
-    if (!existsSync(weed))
-      await tool(
-        'micromamba',
-        'create',
-        '-qy',
-        '-p',
-        prefix,
-        '--override-channels',
-        '-c',
-        'conda-forge',
-        `seaweedfs=${version}`,
-      )
+    const weed = join(condaPrograms('seaweedfs', ['seaweedfs=4.18']), 'weed')
     mkdirSync(dir)
     const credentials = [
       { accessKey: s3Account.access_key_id, secretKey: s3Account.secret_access_key },

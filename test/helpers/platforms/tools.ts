@@ -25,7 +25,8 @@ export function goProgram(goPackage: string): string {
 /** Returns the `bin` directory of an environment with these packages from conda-forge. */
 export function condaPrograms(name: string, packages: string[]): string {
   return install(name, packages, dir => {
-    execFileSync('micromamba', ['create', '-q', '-y', '-p', dir, '-c', 'conda-forge', ...packages])
+    const channel = ['--override-channels', '-c', 'conda-forge']
+    execFileSync('micromamba', ['create', '-qy', '-p', dir, ...channel, ...packages])
   })
 }
 
