@@ -14,6 +14,7 @@ interface Disk {
   id: number
   peer: string
   path: string
+  state: string
   reason: string | null
 }
 
@@ -82,9 +83,13 @@ test('a corrupt last replica is rebuilt after the operator promotes a stale one'
   await untilReason(/it has the last replica of/)
   const args = ['volume', 'recover', 'pair', '--allow-data-loss', '--confirm', 'pair', '--yes']
   const end = Date.now() + limitMs
-  // The disk is marked down only after a short delay.
-  while ((await demo.json<Plan>('p1', ...args)).groups === 0) {
-    assert.ok(Date.now() < end)
+  assert.is((await demo.json<Disk>('p3', 'disk', 'show', String(disk.id))).state, 'failed')
+  // The return of p3 and the failure of its disk are recorded only after a short delay.
+  for (;;) {
+    const { stdout } = await demo.shoal('p1', ...args, '--json')
+    const { groups, error } = JSON.parse(stdout)
+    if (groups > 0) break
+    assert.ok(Date.now() < end && (!error || error.code === 'busy'), stdout)
     await sleep(500)
   }
   await demo.waitHealthy(limitMs)

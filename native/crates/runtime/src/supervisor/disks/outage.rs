@@ -12,6 +12,8 @@ use crate::threads::store::StoreFault;
 pub enum Symptom {
     /// The store waits for the cluster, or for this machine's boot.
     Undecided,
+    /// The store is damaged, and waits for the cluster to say that it may be formatted.
+    Damaged,
     /// The drive has no device node, or its size is 0.
     DriveMissing,
     LogMissing,
@@ -24,7 +26,10 @@ pub enum Symptom {
 
 impl Symptom {
     pub(super) fn obstacle(self) -> Obstacle {
-        if self == Self::Undecided { Obstacle::Cluster } else { Obstacle::Disk }
+        match self {
+            Self::Undecided | Self::Damaged => Obstacle::Cluster,
+            _ => Obstacle::Disk,
+        }
     }
 }
 

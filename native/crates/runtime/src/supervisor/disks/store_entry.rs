@@ -230,11 +230,15 @@ impl StoreEntry {
         })
     }
 
-    /// Returns the state for `disk.list`. The attempts to reopen a fenced or hung disk do not change it.
+    /// Returns the state for `disk.list`. The attempts to reopen a fenced, hung or damaged disk do not change it.
     pub fn status(&self) -> StoreStatus {
         match self.state {
             _ if self.is_hung() => StoreStatus::Stalled,
             _ if self.is_fenced() => StoreStatus::Fenced,
+            // A recovery refuses to give up a store that is opening, and this one never will.
+            StoreState::Opening if self.outage.symptom() == Some(Symptom::Damaged) => {
+                StoreStatus::Failed
+            }
             StoreState::Opening => StoreStatus::Opening,
             StoreState::Open if self.is_backing_full => StoreStatus::NoSpace,
             StoreState::Open if !self.is_fit => StoreStatus::Unfit,

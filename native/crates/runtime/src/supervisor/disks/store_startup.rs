@@ -297,10 +297,10 @@ impl StoreStartup {
                 Step::Refuse(Refusal::Undecided, reason) => {
                     break DiskEvent::OpenFailed { disk, reason };
                 }
-                Step::Refuse(
-                    Refusal::Damaged | Refusal::Newer(_) | Refusal::UnsavedChanges,
-                    reason,
-                ) => {
+                Step::Refuse(Refusal::Damaged, reason) => {
+                    break DiskEvent::Lost { disk, reason, symptom: Symptom::Damaged };
+                }
+                Step::Refuse(Refusal::Newer(_) | Refusal::UnsavedChanges, reason) => {
                     break DiskEvent::Lost { disk, reason, symptom: Symptom::Undecided };
                 }
                 Step::Refuse(Refusal::LastReplica, reason) => {

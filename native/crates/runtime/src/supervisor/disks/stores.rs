@@ -278,7 +278,7 @@ impl Stores {
             let message = format!("{disk} cannot be opened, and is left unchanged: {reason}");
             self.context.record_disk_event(disk, Severity::Error, "store_damaged", message);
         }
-        self.on_lost(disk, reason, Symptom::Undecided);
+        self.on_lost(disk, reason, Symptom::Damaged);
     }
 
     pub(super) fn on_reformatted(&mut self, disk: DiskId, reason: &str) {
