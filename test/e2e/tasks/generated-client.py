@@ -55,7 +55,8 @@ finish(call(backup_restore, body=request))
 
 [old] = [one for one in call(disk_list) if one.peer == "p2"]
 request = models.DiskReplaceRequest(path=given["drive"], size=old.size, dry_run=True)
-request.confirm = call(disk_replace, old.id, body=request).confirmation or ""
+if confirmation := call(disk_replace, old.id, body=request).confirmation:
+    request.confirm = confirmation
 request.dry_run = False
 finish(call(disk_replace, old.id, body=request))
 
