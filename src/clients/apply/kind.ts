@@ -52,6 +52,8 @@ export interface Context {
   require: (section: string, name: string) => Table
   /** Returns whether the file has an entry for an object. */
   isListed: (section: string, name: string) => boolean
+  /** Returns whether the file or `--prune` concerns a section. The others need not have been read. */
+  concerns: (section: string) => boolean
 }
 
 /**

@@ -31,19 +31,23 @@ export interface Access extends Pick<Context, 'api' | 'readFile' | 'credentials'
  * @throws ShoalError `usage` if an empty file would prune, because a failed pipe or template looks like one.
  */
 export function neededSections(wanted: Inventory, pruned: readonly string[]): Set<string> {
-  const named = [...wanted].flatMap(([kind, entries]) =>
-    entries.flatMap(entry => [
-      kind.section,
-      ...(kind.references?.(entry) ?? []).map(([one]) => one),
-    ]),
-  )
-  if (named.length === 0 && pruned.length > 0) {
+  const named = sectionsOf(wanted)
+  if (named.size === 0 && pruned.length > 0) {
     throw new ShoalError('usage', 'the file has no entries, so --prune would delete everything', {
       next: 'check the file, or the command that writes it',
     })
   }
   // The risks of a volume depend on its current policy, which the file need not name.
   return new Set([...named, ...pruned, 'policy'])
+}
+
+/** Returns the sections in which a file has entries, and those to which the entries refer. */
+function sectionsOf(wanted: Inventory): Set<string> {
+  const ofEntry = (kind: Kind, entry: Table) => [
+    kind.section,
+    ...(kind.references?.(entry) ?? []).map(([one]) => one),
+  ]
+  return new Set([...wanted].flatMap(([kind, all]) => all.flatMap(one => ofEntry(kind, one))))
 }
 
 /** Reads the objects of all `sections`, including every acknowledged change. */
@@ -78,8 +82,10 @@ export class Planner {
     this.#current = byName(current)
     this.#pruned = pruned
     this.#isSecretNew = isSecretNew
+    const sections = sectionsOf(wanted).union(new Set(pruned))
     this.#context = {
       ...access,
+      concerns: section => sections.has(section),
       require: (section, name) => this.#require(section, name),
       isListed: (section, name) => this.#wanted.get(kindOf(section))!.has(name),
     }

@@ -37,7 +37,11 @@ const grow = `perl -e 'open(D, $ARGV[0]); $s = "\\0" x 232; ioctl(D, 0x4C05, $s)
 let lastState: ClusterState | undefined
 const remove = 'cd "$0"; kill -KILL $(cat holder pid); umount --lazy -c "$0/disk"'
 const shell = (script: string, ...args: string[]) =>
-  promisify(execFile)('sh', ['-ec', script, ...args])
+  promisify(execFile)('sh', ['-ec', script, ...args]).catch(({ stderr }) => {
+    // The status cuts a message off, and the script would fill it.
+    const log = `${args[0]}/log`
+    throw new Error(stderr + (existsSync(log) ? readFileSync(log, 'utf8') : ''))
+  })
 const read = (name: string): Device => JSON.parse(readFileSync(`${records}/${name}`, 'utf8'))
 const hasDevice = (name: string) => existsSync(`${records}/${name}`)
 

@@ -91,6 +91,15 @@ test('a file describes a branch, its expiry, its schedule and its disposable pol
   assert.equal(await plan(fixture, formatToml(await dump(fixture))), [])
 })
 
+test('an entry can change an export without repeating its hosts', async () => {
+  const fixture = await start()
+  const exported = `
+    host = [{ name = "kvm", initiators = ["nqn.2026-01.test:kvm"], chap = "none" }]
+    nvme_export = [{ volume = "db", peers = ["p1"], hosts = ["kvm"], enabled = false }]`
+  await apply(fixture, basics + exported)
+  await apply(fixture, 'nvme_export = [{ volume = "db", peers = ["p1", "p2"] }]')
+})
+
 test('a dump matches its cluster with a rate that only the API accepts', async () => {
   const { api } = await start()
   const body = { per_disk: null, per_peer: null, total: null, disk_rate: 500_000 }

@@ -48,6 +48,8 @@ export function verifyHosts(
   rule?: (host: HostIdentity) => void,
 ): void {
   refuseTwoRoles(hosts, read_only_hosts)
+  // These are then the hosts that the export has already, and they stay as they are.
+  if (!context.concerns('host')) return
   for (const name of [...hosts, ...read_only_hosts])
     rule?.({ name, initiators: [], certificates: [], ...context.require('host', name) })
 }
