@@ -90,3 +90,4 @@ systemctl --no-reload disable shoal.service >/dev/null 2>&1 || true
 %license /usr/share/doc/shoal/THIRD-PARTY-NOTICES
 %doc /usr/share/doc/shoal/*.md
 %doc /usr/share/doc/shoal/docs
+%doc /usr/share/doc/shoal/examples
