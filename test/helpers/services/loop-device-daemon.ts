@@ -35,7 +35,7 @@ const startRelay = `mkdir -p "$0"; cd "$0"; rm -f relay
 const grow = `perl -e 'open(D, $ARGV[0]); $s = "\\0" x 232; ioctl(D, 0x4C05, $s) or die $!;
   substr($s, 32, 8) = pack("Q", $ARGV[1]); ioctl(D, 0x4C04, $s) or die $!' "$0" "$1"`
 let lastState: ClusterState | undefined
-const remove = 'cd "$0"; kill -KILL $(cat holder pid); umount --lazy -c "$0/disk"'
+const remove = 'cd "$0"; kill -KILL $(cat holder pid) || true; umount --lazy -c "$0/disk"'
 const shell = (script: string, ...args: string[]) =>
   promisify(execFile)('sh', ['-ec', script, ...args]).catch(({ stderr }) => {
     // The status cuts a message off, and the script would fill it.
