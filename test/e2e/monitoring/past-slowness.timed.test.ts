@@ -1,6 +1,7 @@
 // Causes five kinds of slowness in a real cluster, each for one minute. Afterwards, and after a restart of
 // all peers, `shoal top --at` and the console must name the cause of each minute, and none for a quiet one.
 // The recording has the resolution of a minute, so this takes a quarter of an hour.
+// Other work on the machine would be a true cause too, so it runs alone.
 import { execFileSync } from 'node:child_process'
 import { statSync } from 'node:fs'
 import { join } from 'node:path'
