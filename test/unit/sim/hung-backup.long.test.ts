@@ -1,5 +1,6 @@
-// Stops the control process of a backup at each moment after its upload, until another peer is about to store
-// the manifest. A second manifest could list other parts, and would look like a forgery in a bucket with versions.
+// Stops the control process of a backup at each moment after its upload, until another peer is
+// about to store the manifest. A second manifest could list other parts, and would look like a
+// forgery in a bucket with versions.
 
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'

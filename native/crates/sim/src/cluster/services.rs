@@ -34,14 +34,16 @@ impl SimCluster {
             ServiceEvent::Tick if self.meta.is_tick_stale(peer, cx.now_us) => {}
             ServiceEvent::Tick => self.tick_service(peer, cx),
             ServiceEvent::Message { from, .. } if !is_delivered(peer, from, cx) => {}
-            ServiceEvent::Message { from, bytes } if cx.plan.has_busy_threads => {
+            ServiceEvent::Message { from, bytes } if cx.plan.scenario.has_busy_threads => {
                 self.meta.keep_message(peer, (from, bytes), cx);
             }
             ServiceEvent::Message { from, bytes } => {
-                self.receive_message(peer, from, &bytes, cx);
-                self.after_messages(peer, cx);
+                self.receive_messages(peer, vec![(from, bytes)], cx);
             }
-            ServiceEvent::Inbox => self.receive_batch(peer, cx),
+            ServiceEvent::Inbox => {
+                let messages = self.meta.take_messages(peer);
+                self.receive_messages(peer, messages, cx);
+            }
             ServiceEvent::Disconnected { from } => {
                 self.drive(peer, cx, |service, now| service.disconnected(from, now));
             }
@@ -78,30 +80,6 @@ impl SimCluster {
             ServiceEvent::LoseLog { .. } | ServiceEvent::Recover => {
                 unreachable!("the simulation handles {event:?}")
             }
-        }
-    }
-
-    /// Delivers the waiting messages with one sync of the log, as the metadata thread does.
-    fn receive_batch(&mut self, peer: u64, cx: &mut Context) {
-        self.drive(peer, cx, |service, _| {
-            service.begin_batch();
-            Ok(())
-        });
-        for (from, bytes) in self.meta.take_messages(peer) {
-            self.receive_message(peer, from, &bytes, cx);
-        }
-        self.drive(peer, cx, |service, _| service.end_batch());
-        self.after_messages(peer, cx);
-    }
-
-    fn after_messages(&mut self, peer: u64, cx: &mut Context) {
-        if cx.plan.has_read_leases {
-            self.drive(peer, cx, MetaService::retry_with_new_leader);
-        }
-        let now_ms = cx.now_of(peer).boot_ms;
-        let service = cx.nodes[peer].service.as_ref();
-        if service.is_some_and(|service| service.tick_schedule().is_due(now_ms)) {
-            self.tick_service(peer, cx);
         }
     }
 
@@ -188,30 +166,47 @@ impl SimCluster {
         self.drive(peer, cx, |service, now| service.barrier(token, now));
     }
 
-    /// Delivers a metadata message over the existing connection, or a new one if the handshake
-    /// allows it.
-    fn receive_message(&mut self, peer: u64, from: PeerId, bytes: &[u8], cx: &mut Context) {
-        let sender = number_of(from);
-        let Some(incarnation) = self.meta.connection_from(sender, peer, cx) else {
-            if let Some(branch) = cx.nodes[peer].handshake.rival_branch(cx.nodes[sender].handshake)
-            {
-                self.drive(sender, cx, |service, now| {
-                    service.report_rival(id_of(peer), branch, now)
-                });
-            }
-            return;
-        };
-        if !self.meta.admits_process(peer, sender, cx) {
-            return;
+    /// Delivers metadata messages, each over the existing connection, or a new one if the handshake
+    /// allows it. Those that a busy thread takes together share one sync of the log.
+    fn receive_messages(&mut self, peer: u64, messages: Vec<(PeerId, Vec<u8>)>, cx: &mut Context) {
+        let is_batch = cx.plan.scenario.has_busy_threads;
+        if is_batch && let Some(service) = &mut cx.nodes[peer].service {
+            service.begin_batch();
         }
-        self.drive(peer, cx, |service, now| {
-            let own = service.state().map_or(0, ClusterState::incarnation);
-            if incarnation < own {
-                service.receive_from_old_incarnation(from, bytes, now)
-            } else {
-                service.receive(from, bytes, now)
+        for (from, bytes) in messages {
+            let sender = number_of(from);
+            let Some(incarnation) = self.meta.connection_from(sender, peer, cx) else {
+                let rival = cx.nodes[peer].handshake.rival_branch(cx.nodes[sender].handshake);
+                if let Some(branch) = rival {
+                    self.drive(sender, cx, |service, now| {
+                        service.report_rival(id_of(peer), branch, now)
+                    });
+                }
+                continue;
+            };
+            if !self.meta.admits_process(peer, sender, cx) {
+                continue;
             }
-        });
+            self.drive(peer, cx, |service, now| {
+                let own = service.state().map_or(0, ClusterState::incarnation);
+                if incarnation < own {
+                    service.receive_from_old_incarnation(from, &bytes, now)
+                } else {
+                    service.receive(from, &bytes, now)
+                }
+            });
+        }
+        if is_batch {
+            self.drive(peer, cx, |service, _| service.end_batch());
+        }
+        if cx.plan.has_read_leases {
+            self.drive(peer, cx, MetaService::retry_with_new_leader);
+        }
+        let now_ms = cx.now_of(peer).boot_ms;
+        let service = cx.nodes[peer].service.as_ref();
+        if service.is_some_and(|service| service.tick_schedule().is_due(now_ms)) {
+            self.tick_service(peer, cx);
+        }
     }
 
     pub fn propose_anywhere(&mut self, command: Command, cx: &mut Context) {

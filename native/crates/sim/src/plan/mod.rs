@@ -91,8 +91,6 @@ pub struct Plan {
     pub has_partial_passes: bool,
     /// The addition `read-leases`.
     pub has_read_leases: bool,
-    /// The addition `busy-threads`.
-    pub has_busy_threads: bool,
     /// The addition `virtual-peers`.
     pub has_virtual_peers: bool,
     /// The addition `store-upgrade`.
@@ -200,7 +198,7 @@ impl Plan {
             plan.scenario.recovers || (plan.scenario.services && features.calm);
         plan.has_partial_passes = features.partial_passes;
         plan.has_read_leases = features.read_leases;
-        plan.has_busy_threads = features.busy_threads;
+        plan.scenario.has_busy_threads = features.busy_threads;
         plan.scenario.rebuilds_logs = features.rebuilt_logs;
         plan.scenario.confirms_only_voter = features.restores;
         plan.has_virtual_peers = features.virtual_peers && plan.shared.is_some();
@@ -356,7 +354,6 @@ impl Plan {
             has_full_lifecycle: false,
             reopens_stores: false,
             has_read_leases: false,
-            has_busy_threads: false,
             has_virtual_peers: false,
             upgrades_stores: false,
             has_fills: false,

@@ -16,6 +16,8 @@ pub struct Scenario {
     pub view_delivery_percent: u64,
     /// Probability, in percent, that a reconciliation pass resends a random view to a given peer.
     pub view_resend_percent: u64,
+    /// The addition `busy-threads`.
+    pub has_busy_threads: bool,
     /// Whether production metadata services keep the cluster state instead of the oracle.
     pub services: bool,
     /// The addition `rebuilt-logs`.
@@ -117,6 +119,7 @@ impl Default for Scenario {
             device_bytes: 16 << 20,
             view_delivery_percent: 80,
             view_resend_percent: 25,
+            has_busy_threads: false,
             services: false,
             rebuilds_logs: false,
             confirms_only_voter: false,

@@ -191,11 +191,16 @@ impl Simulation {
     fn converge(&mut self, cx: &mut Context) {
         let mut deadline_us = cx.now_us + HEAL_US;
         let mut inventory_us = 0;
-        // A store that has failed again and again stays out for up to an hour.
-        let backoff_us = if cx.has_services() { self.cluster.stores.backoff_us(cx) } else { 0 };
+        // A store that has failed again and again stays out for up to an hour. It may meet its last
+        // error just after the faults have ended.
+        let last_error_us = cx.now_us + 2_000_000;
+        let mut backoff_us = 0;
         while cx.is_running()
             && !self.convergence.poll_converged(&self.control, &mut self.cluster, cx)
         {
+            if cx.has_services() && cx.now_us <= last_error_us {
+                backoff_us = backoff_us.max(self.cluster.stores.backoff_us(cx));
+            }
             if self.way_out.advance(&mut self.operator, &mut self.cluster, cx) {
                 deadline_us = cx.now_us + HEAL_US;
             }

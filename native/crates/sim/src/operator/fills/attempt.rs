@@ -9,11 +9,11 @@ use shoal_meta::hex::Hex;
 use shoal_meta::state::{Command, Fill, RestoreStep};
 use shoal_types::{BLOCK_BYTES, VolumeId};
 
-use super::{Target, happens, running_peer};
+use super::{Target, happens};
 use crate::Exemption;
 use crate::checks::{OUTDATED, value_in_backup};
 use crate::cluster::{SimCluster, send_before_grant, ungranted_head};
-use crate::context::Context;
+use crate::context::{Context, id_of};
 use crate::history::value::{SECTORS, fill};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
@@ -66,6 +66,13 @@ impl Attempt {
             stalled_until_us: 0,
             is_held_up: false,
         }
+    }
+
+    /// Draws the peer that acts for a restore. After the faults, it is none that the cluster has removed.
+    pub fn draw_peer(cx: &mut Context) -> u64 {
+        let peer = cx.random_peer();
+        let is_removed = cx.newest(|state| !state.peers().contains_key(&id_of(peer))) == Some(true);
+        if cx.healing && is_removed { cx.leader().unwrap_or(peer) } else { peer }
     }
 
     pub fn transfer(&self) -> Hex<8> {
@@ -254,7 +261,7 @@ impl Attempt {
         let (transfer, skipped) = (self.transfer(), Vec::new());
         let change = RestoreStep::Fill { transfer, position: (0, 0), skipped, present, damaged };
         cluster.propose(
-            running_peer(cx),
+            Self::draw_peer(cx),
             Command::ChangeRestore { volume: self.volume, change },
             cx,
         );

@@ -159,21 +159,15 @@ impl FillOperator {
             self.last_attempt += 1;
             job.attempts.drain(..job.attempts.len().saturating_sub(SUPERSEDED_MAX));
             let attempt = Attempt::new(self.last_attempt, volume, backup, cx);
-            let writer = FillWriter { peer: id_of(running_peer(cx)), transfer: attempt.transfer() };
+            let writer =
+                FillWriter { peer: id_of(Attempt::draw_peer(cx)), transfer: attempt.transfer() };
             job.attempts.push(attempt);
             RestoreStep::Claim { writer, restarts: happens(100, cx) }
         } else {
             return;
         };
-        cluster.propose(running_peer(cx), Command::ChangeRestore { volume, change }, cx);
+        cluster.propose(Attempt::draw_peer(cx), Command::ChangeRestore { volume, change }, cx);
     }
-}
-
-/// Draws the peer that acts for a restore. After the faults, it is none that the cluster has removed.
-fn running_peer(cx: &mut Context) -> u64 {
-    let peer = cx.random_peer();
-    let is_removed = cx.newest(|state| !state.peers().contains_key(&id_of(peer))) == Some(true);
-    cx.leader().filter(|_| cx.healing && is_removed).unwrap_or(peer)
 }
 
 impl Job {
